@@ -101,10 +101,10 @@ func (m *Machine) onAdmitted() {
 		// Work that can wait does so for a moment, while the clients reconnect.
 		m.beginYield()
 	}
-	m.image.next = 0 // a new primary's image check is due: it reports what the standbys do not have
+	m.image.expedite() // a new primary's image check is due: it reports what the standbys do not have
 	m.status.expedite()
 	m.leader.markServed()
-	m.leader.outageClock = outageClock{seenAt: m.now}
+	m.outage.onAdmitted()
 	m.emit(Propose{Command: cluster.Command{Admitted: &cluster.Admitted{
 		Epoch: m.epoch(), From: m.opt.Self,
 		Timings: m.timeline.timings(m.now),

@@ -36,8 +36,17 @@ type ArchivedSeen struct {
 
 func (ArchivedSeen) event() {}
 
-// backupState is the agent's part in backups and restores.
-type backupState struct {
+type backupHost interface {
+	effects
+	serves() bool
+	Status() cluster.Status
+}
+
+// backupJob is the agent's part in backups and restores.
+type backupJob struct {
+	*core
+	host backupHost
+
 	BackupSettings
 	// asked is how often an operator has asked this node for a base backup. The backup process starts one when it rises.
 	asked int
@@ -55,122 +64,117 @@ type backupState struct {
 	walArchive ArchivedSeen    // the last report on the user's archive_command
 }
 
-// handleBackup has the primary request a base backup.
-func (m *Machine) handleBackup(from cluster.Incarnation, r cluster.Request) {
+// handle has the primary request a base backup.
+func (j *backupJob) handle(from cluster.Incarnation, r cluster.Request) {
 	switch {
-	case !m.opt.Archive:
-		m.refuse(from, r, "PGQUORUM_BACKUP is not set on "+string(m.opt.Name)+", or is off")
-	// Level is the version of the protocol that all members know.
-	case r.TakeOver && m.st.Level < cluster.LevelClaims:
-		m.refuse(from, r, "some nodes run an older version, which does not support --take-over: update them first")
-	case !m.serves():
-		if !m.forwardToPrimary(from, r) {
-			m.refuse(from, r, msgNoPrimary)
+	case !j.opt.Archive:
+		j.host.refuse(from, r, "PGQUORUM_BACKUP is not set on "+string(j.opt.Name)+", or is off")
+	case r.TakeOver && j.st.Level < cluster.LevelClaims:
+		j.host.refuse(from, r, "some nodes run an older version, which does not support --take-over: update them first")
+	case !j.host.serves():
+		if !j.host.forwardToPrimary(from, r) {
+			j.host.refuse(from, r, msgNoPrimary)
 		}
 	case r.TakeOver:
-		m.beginTakeover(from, r)
-	case m.backups.archive.Trouble != "": // no reason to refuse: the backup may be the remedy
-		m.beginBackup(from, r, "a base backup begins", ". It may fail, because there is TROUBLE: "+m.backups.archive.Trouble)
+		j.beginTakeover(from, r)
+	case j.archive.Trouble != "": // no reason to refuse: the backup may be the remedy
+		j.beginBackup(from, r, "a base backup begins", ". It may fail, because there is TROUBLE: "+j.archive.Trouble)
 	default:
-		m.beginBackup(from, r, "a base backup begins", "")
+		j.beginBackup(from, r, "a base backup begins", "")
 	}
 }
 
 // beginTakeover chooses the new folder for the backups. takeoverStep proposes it, and answers.
-func (m *Machine) beginTakeover(from cluster.Incarnation, r cluster.Request) {
-	b := &m.backups
-	if b.takeover != nil {
-		m.refuse(from, r, "another takeover is in progress")
+func (j *backupJob) beginTakeover(from cluster.Incarnation, r cluster.Request) {
+	if j.takeover != nil {
+		j.host.refuse(from, r, "another takeover is in progress")
 		return
 	}
 	// Doubt means that the backup process suspects another cluster of writing to the same folder.
-	if !b.archive.Doubt {
-		m.refuse(from, r, "the primary has found no sign of another cluster in its backups, "+
+	if !j.archive.Doubt {
+		j.host.refuse(from, r, "the primary has found no sign of another cluster in its backups, "+
 			"so there is nothing to take over: omit --take-over")
 		return
 	}
-	b.takeover = &pendingRequest{Request: r, from: from, began: m.now}
+	j.takeover = &pendingRequest{Request: r, from: from, began: j.now}
 	// The id of a boot is random, so a cluster and its copy choose different folders.
-	to := fmt.Sprintf("%08x", uint32(m.opt.Boot.ID+m.applied))
-	b.move = cluster.MoveArchive{Epoch: m.epoch(), From: m.st.ArchiveFolder, To: to}
+	to := fmt.Sprintf("%08x", uint32(j.opt.Boot.ID+j.applied))
+	j.move = cluster.MoveArchive{Epoch: j.epoch(), From: j.st.ArchiveFolder, To: to}
 }
 
 // beginBackup asks the backup process for a base backup, and answers the operator without waiting for it.
-func (m *Machine) beginBackup(from cluster.Incarnation, r cluster.Request, what, warning string) {
-	m.backups.asked++
-	s := m.Status() // before the answer: a waiting client reads the request number from it
-	m.send(from, cluster.Envelope{Status: &s})
-	m.answer(from, r.ID, done(what+", and nothing is saved yet. "+
+func (j *backupJob) beginBackup(from cluster.Incarnation, r cluster.Request, what, warning string) {
+	j.asked++
+	s := j.host.Status() // before the answer: a waiting client reads the request number from it
+	j.host.send(from, cluster.Envelope{Status: &s})
+	j.host.answer(from, r.ID, done(what+", and nothing is saved yet. "+
 		"To wait until a backup is complete, use pgquorum backup --wait"+warning))
 }
 
-// backupStep notes this node's part in the founding of the cluster, and proposes what the backups need.
-func (m *Machine) backupStep() {
-	b := &m.backups
-	if m.st.Phase == cluster.PhaseBlank && m.st.Member(m.opt.Self) != nil {
-		b.founded = true
-		b.madeData = b.madeData || m.tasks.inForeground(TaskInit)
+// step notes this node's part in the founding of the cluster, and proposes what the backups need.
+func (j *backupJob) step() {
+	if j.st.Phase == cluster.PhaseBlank && j.st.Member(j.opt.Self) != nil {
+		j.founded = true
+		j.madeData = j.madeData || j.tasks.inForeground(TaskInit)
 	}
-	m.proposeArchiveClaim()
-	m.takeoverStep()
+	j.proposeArchiveClaim()
+	j.takeoverStep()
 }
 
 // proposeArchiveClaim proposes the random token that the primary's backup process wants to store with the backups. It
 // stores it only once raft has it. A cluster that was started from a copy of the volumes then finds a token that it does
 // not know, and leaves those backups alone (PROTOCOL 19.12).
-func (m *Machine) proposeArchiveClaim() {
-	c := m.backups.archive.Claim
-	if c.Token == "" || m.st.Level < cluster.LevelClaims {
+func (j *backupJob) proposeArchiveClaim() {
+	c := j.archive.Claim
+	if c.Token == "" || j.st.Level < cluster.LevelClaims {
 		return
 	}
-	if c.Epoch == m.epoch() && m.serves() && !m.st.HasClaim(c.Token) {
-		m.propose("claim", cluster.Command{ClaimArchive: &c})
+	if c.Epoch == j.epoch() && j.host.serves() && !j.st.HasClaim(c.Token) {
+		j.host.propose("claim", cluster.Command{ClaimArchive: &c})
 	}
 }
 
 // takeoverStep proposes the new folder until it is in the replicated state, and then begins a base backup there.
-func (m *Machine) takeoverStep() {
-	b := &m.backups
-	request := b.takeover
+func (j *backupJob) takeoverStep() {
+	request := j.takeover
 	if request == nil {
 		return
 	}
 	switch {
-	case m.st.ArchiveFolder == b.move.To:
-		b.takeover = nil
-		m.logInfo("backups continue in a new folder, at an operator's request; the old folder is left unchanged")
-		m.beginBackup(request.from, request.Request,
+	case j.st.ArchiveFolder == j.move.To:
+		j.takeover = nil
+		j.host.logInfo("backups continue in a new folder, at an operator's request; the old folder is left unchanged")
+		j.beginBackup(request.from, request.Request,
 			"backups continue in a new folder, and the old one is left unchanged. A base backup begins", "")
-	case m.now > request.began+requestTimeout:
-		b.takeover = nil
-		m.answer(request.from, request.ID,
+	case j.now > request.began+requestTimeout:
+		j.takeover = nil
+		j.host.answer(request.from, request.ID,
 			unknown("no majority of the nodes has confirmed the takeover; it may still happen: see pgquorum status"))
 	default:
-		m.propose("takeover", cluster.Command{MoveArchive: new(b.move)})
+		j.host.propose("takeover", cluster.Command{MoveArchive: new(j.move)})
 	}
 }
 
-// addBackupStatus adds what concerns backups, restores and the copies for an upgrade to a status.
-func (m *Machine) addBackupStatus(s *cluster.Status) {
-	m.addUpgradeCopyStatus(s)
-	if m.restoreIgnored() {
+// addStatus adds what concerns backups and restores to a status.
+func (j *backupJob) addStatus(s *cluster.Status) {
+	if j.restoreIgnored() {
 		s.Advice = append(s.Advice, "PGQUORUM_RESTORE has no effect on this node, because the cluster already had data. "+
 			"If you expected a restore now, this is the old data: move the volumes of all nodes aside, and start again. "+
 			"If it was done earlier, remove the setting")
 	}
-	if !m.opt.Archive {
-		s.BackupsExpected = m.backupsMissing() != ""
+	if !j.opt.Archive {
+		s.BackupsExpected = j.whyMissing() != ""
 		return
 	}
 	s.BackupsExpected = true
 
-	a := m.backups.archive
+	a := j.archive
 	a.Inquiry = nil                  // it is for this node's PID 1
 	a.Claim = cluster.ClaimArchive{} // likewise
 	a.Problems = nil                 // peers get them as the node's
-	a.Asked = m.backups.asked
+	a.Asked = j.asked
 	a.Answers = true // unlike older versions, this one reports which request a backup has answered
-	a.OnDisk = m.backups.OnDisk
+	a.OnDisk = j.OnDisk
 	s.Archive = &a
 	if a.TrialSkipped != "" && !a.TrialOverdue { // an overdue test is reported as a problem instead
 		s.Advice = append(s.Advice,
@@ -178,60 +182,59 @@ func (m *Machine) addBackupStatus(s *cluster.Status) {
 	}
 }
 
-// addBackupProblems adds the problems of the backups, and of the user's archive_command.
-func (m *Machine) addBackupProblems(l *cluster.Problems) {
-	*l = append(*l, m.backups.archive.AllProblems()...)
-	if m.backups.OrderRefused && m.st != nil && m.isPrimary() {
+// addProblems adds the problems of the backups, and of the user's archive_command.
+func (j *backupJob) addProblems(l *cluster.Problems) {
+	*l = append(*l, j.archive.AllProblems()...)
+	if j.OrderRefused && j.st != nil && j.isPrimary() {
 		l.Add("restore_refused", cluster.SeverityError,
 			"init --restore has restored nothing, because the volumes already had data, which is unchanged",
 			"To restore, move the volumes of all nodes aside. To keep the data, repeat init with --restore off")
 	}
-	l.Add("archive_incomplete", cluster.SeverityError, m.backups.walArchive.Trouble, "")
-	if !m.opt.Archive {
-		l.Add(cluster.ProblemBackupUnset, cluster.SeverityError, m.backupsMissing(),
+	l.Add("archive_incomplete", cluster.SeverityError, j.walArchive.Trouble, "")
+	if !j.opt.Archive {
+		l.Add(cluster.ProblemBackupUnset, cluster.SeverityError, j.whyMissing(),
 			"Set it and restart this node. To do without backups, set PGQUORUM_BACKUP=off on all nodes")
 	}
 }
 
-// backupsMissing is the trouble of a node without PGQUORUM_BACKUP that should have it (PROTOCOL 19.15).
-func (m *Machine) backupsMissing() string {
+// whyMissing returns the problem of a node without PGQUORUM_BACKUP that should have it (PROTOCOL 19.15).
+func (j *backupJob) whyMissing() string {
 	switch {
-	case m.st != nil && m.isPrimary() && slices.ContainsFunc(m.peers, m.makesBackups):
+	case j.st != nil && j.isPrimary() && slices.ContainsFunc(j.peers, j.makesBackups):
 		return "backups: none are taken, because the primary has no PGQUORUM_BACKUP, although other nodes have it"
-	case m.backups.Lost:
+	case j.Lost:
 		return "backups: PGQUORUM_BACKUP was set on this node and is missing now, so none are taken while it is the primary"
 	}
 	return ""
 }
 
 // makesBackups reports whether a peer is a reachable member that has PGQUORUM_BACKUP.
-func (m *Machine) makesBackups(p *peer) bool {
-	return m.present(p) && p.status.Archive != nil && m.st.Member(p.inc) != nil
+func (j *backupJob) makesBackups(p *peer) bool {
+	return j.present(p) && p.status.Archive != nil && j.st.Member(p.inc) != nil
 }
 
 // restoreIgnored reports whether the status has to say that PGQUORUM_RESTORE is set, but has not brought the cluster's
 // data. A restore takes place only in the founder's first initialisation.
-func (m *Machine) restoreIgnored() bool {
-	b := &m.backups
-	if !b.Restore || m.st == nil || m.st.Phase == cluster.PhaseBlank {
+func (j *backupJob) restoreIgnored() bool {
+	if !j.Restore || j.st == nil || j.st.Phase == cluster.PhaseBlank {
 		return false
 	}
-	if saidAlready := strings.Contains(m.opt.Advice, "PGQUORUM_RESTORE"); saidAlready {
+	if saidAlready := strings.Contains(j.opt.Advice, "PGQUORUM_RESTORE"); saidAlready {
 		return false
 	}
-	cameLater := !b.founded
-	adoptedOldData := m.st.Founder == m.opt.Self && !b.madeData
+	cameLater := !j.founded
+	adoptedOldData := j.st.Founder == j.opt.Self && !j.madeData
 	return cameLater || adoptedOldData
 }
 
 // archivedUpTo is the LSN before which the backups have all WAL, or zero if unknown. The primary knows it
 // (PROTOCOL 19.1).
-func (m *Machine) archivedUpTo() cluster.LSN {
-	if m.isPrimary() {
-		return m.backups.archive.Until
+func (j *backupJob) archivedUpTo() cluster.LSN {
+	if j.isPrimary() {
+		return j.archive.Until
 	}
-	primary := m.peers.get(m.st.Primary())
-	if !m.present(primary) || !m.otherServes() || primary.status.Archive == nil {
+	primary := j.peers.get(j.st.Primary())
+	if !j.present(primary) || !j.otherServes() || primary.status.Archive == nil {
 		return 0
 	}
 	return primary.status.Archive.Until
@@ -247,8 +250,8 @@ type backupStage struct {
 	archived bool        // that WAL has been sent
 }
 
-func (m *Machine) backupStage() backupStage {
-	s := backupStage{asked: m.backups.asked}
+func (j *backupJob) stage() backupStage {
+	s := backupStage{asked: j.asked}
 	var sent cluster.LSN
 	add := func(a *cluster.Archive) {
 		s.assigned = max(s.assigned, a.Order)
@@ -256,9 +259,9 @@ func (m *Machine) backupStage() backupStage {
 		s.awaited = max(s.awaited, a.Awaits)
 		sent = max(sent, a.Sent)
 	}
-	add(&m.backups.archive)
-	for _, p := range m.peers {
-		if m.present(p) && p.status.Archive != nil {
+	add(&j.archive)
+	for _, p := range j.peers {
+		if j.present(p) && p.status.Archive != nil {
 			add(p.status.Archive)
 		}
 	}

@@ -20,14 +20,17 @@
 // in the real process. Methods named on... handle an event, a message or a task's result; those named handle... an
 // operator's request.
 //
-// Each file has one job, and defines the state of that job. Any file may read any state. Most writes are in the file
-// that defines it; the main exceptions are the resets in machine.go and postgres.go. A task's result is handled in
-// the file of the job that starts it.
+// Each file has one job, and defines the state of that job. A task's result is handled in the file of the job that starts
+// it. A type named ...Job owns its state: it reads the core, and asks all else of its host, a short interface beside it.
+// Give new work that form, of which schedule.go is a small example. The other jobs are methods of Machine, and may read
+// any state. Most of their writes are in the file that defines it, apart from the resets in machine.go and postgres.go.
 //
 // The frame of the machine:
 //
 //	File                   Job                                          State
 //	machine.go             Step, and what a new phase or epoch resets   Machine
+//	core.go                what every job may read                      core
+//	host.go                what a job may ask of the others             effects
 //	state.go               the parts of Machine.node, by lifetime       nodeState
 //	scheduler.go           starts tasks, routes their results           taskState, retryState
 //	reconcile.go           runs the node table                          nodeDecision
@@ -38,9 +41,9 @@
 //	status.go              what the node publishes                      statusState
 //	problems.go            what is wrong with this node                 problems
 //	pace.go                when the next tick and poll are due          paceState
-//	interruption.go        outages that end without an election         interruptionState
+//	interruption.go        outages that end without an election         interruptionJob
 //	timeline.go            where the time of an outage goes             timeline
-//	outage.go              when the primary stopped working for clients outageClock
+//	outage.go              when the primary stopped working for clients outageJob
 //	log.go                 log lines                                    statuslog.Tracker
 //
 // Who may write: the lease, elections and promotion:
@@ -74,29 +77,30 @@
 //	slots.go               physical and logical replication slots       slotState
 //	space*.go              free disk space, the ballast, a full standby spaceState, fullStandby
 //	readonly.go            refuses writes: full disk, missing standbys  readOnlyState
-//	speed*.go              finds slow nodes, replaces a slow primary    speedWatch, speedRounds, slowPrimary
-//	imagecheck.go          collation and extension versions             imageState
+//	speed*.go              finds slow nodes, replaces a slow primary    speedJob
+//	imagecheck.go          collation and extension versions             imageJob
 //	staleindexes.go        indexes that standbys lack                   staleIndexes
-//	backups.go             backups and the WAL archive                  backupState
+//	backups.go             backups and the WAL archive                  backupJob
 //
 // Operators' requests and planned changes:
 //
 //	request.go             dispatches and forwards operators' requests  requestState
-//	pause.go, recover.go   pause, resume, recover                       requestState
+//	pause.go               pause and resume                             pauseJob
+//	recover.go             one survivor founds a new cluster            recoverJob
 //	xactstatus.go          was a transaction committed?
-//	membership.go          registers, joins, adds and removes members   membershipState
+//	membership.go          registers, joins, adds and removes members   membershipJob
 //	handover*.go           planned change of primary: kinds, losses     handover
-//	handover_port.go       a primary to which nobody can connect        portWatch, closedPrimary
+//	handover_port.go       a primary to which nobody can connect        portJob
 //	successor.go           which standby can take over
 //	switchover.go          switchover on request                        handover
 //	failover.go            failover on request                          handover
 //	stop.go, stopguard.go  planned stop                                 stopState, stopGuardState
-//	restart.go             rolling restart                              restartState
-//	schedule.go            scheduled switchover                         scheduleState
+//	restart.go             rolling restart                              restartJob
+//	schedule.go            scheduled switchover                         scheduleJob
 //	reinit.go              a new clone on request                       incompatibility
 //	scrub.go               orders for the search for damaged pages      scrubState
 //	repair.go              the replacement of damaged data              repairState
-//	keys.go                rotation of certificates and passwords       keysState
+//	keys.go                rotation of certificates and passwords       keysJob
 //	upgrade*.go            major upgrade and its rollback               upgradeState, electionUpgrade
 //	restore.go             the restore of a running cluster             upgradeState
 //

@@ -80,7 +80,7 @@ func (m *Machine) cheapestSuccessor(kind handoverKind, fits func(*peer) bool) (t
 // lossesWithAnySuccessor returns what a kind of handover would lose, whichever standby takes over.
 func (m *Machine) lossesWithAnySuccessor(kind handoverKind) (l losses) {
 	// The watches for damaged pages, slowness and a closed port each look for unlogged relations themselves.
-	if m.scrub.seen.Unlogged || m.node.slowPrimary.unlogged || m.ports.seen.Unlogged {
+	if m.scrub.seen.Unlogged || m.speed.primary.unlogged || m.ports.seen.Unlogged {
 		l |= lossOfUnlogged
 	}
 	if len(m.image.notReplicated) > 0 {

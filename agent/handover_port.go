@@ -38,22 +38,50 @@ type PostgresPort struct {
 	Port int
 }
 
+type portHost interface {
+	effects
+	serves() bool
+	admitsClients() bool
+	leaderView() *cluster.LeaderView
+	remedyMustWait() bool
+	cheapestSuccessor(kind handoverKind, fits func(*peer) bool) (cluster.Incarnation, losses)
+	lossesWithAnySuccessor(kind handoverKind) losses
+	slotsSurviveOn(standby *cluster.Status) bool
+	beginHandover(o handoverOrder)
+}
+
+// portJob watches this node's PostgreSQL port and those of the others.
+type portJob struct {
+	*core
+	host portHost
+
+	seen        PortsSeen     // the last one
+	closedSince time.Duration // when all peers began to fail to connect to this node; zero: they do not
+	isClosed    bool          // that has lasted for closedPortLimit
+
+	primary closedPrimary
+}
+
+func (j *portJob) newEpoch() { j.primary = closedPrimary{} }
+
 // PortsToTry returns the ports to which the shell should connect now. It asks every few seconds, and answers with PortsSeen.
-func (m *Machine) PortsToTry(gateways []view.Gateway) []PostgresPort {
-	if m.st == nil {
+func (m *Machine) PortsToTry(gateways []view.Gateway) []PostgresPort { return m.ports.toTry(gateways) }
+
+func (j *portJob) toTry(gateways []view.Gateway) []PostgresPort {
+	if j.st == nil {
 		return nil
 	}
 	// If the primary's port seems closed, it matters whether its own connections succeed, and whose port is open.
-	primary := m.st.Primary()
-	triesAll := m.ports.findsClosed(primary) || isClosedToAnyPeer(m, primary)
-	triesPrimary := m.otherServes() && !slices.ContainsFunc(gateways, provesPath)
+	primary := j.st.Primary()
+	triesAll := j.findsClosed(primary) || j.isClosedToAnyPeer(primary)
+	triesPrimary := j.otherServes() && !slices.ContainsFunc(gateways, provesPath)
 
 	var ports []PostgresPort
-	if triesAll && m.isPrimary() {
-		ports = append(ports, PostgresPort{Node: m.opt.Self, Port: m.opt.Port})
+	if triesAll && j.isPrimary() {
+		ports = append(ports, PostgresPort{Node: j.opt.Self, Port: j.opt.Port})
 	}
-	for _, p := range presentDataNodes(m) {
-		if triesAll || m.ports.findsClosed(p.inc) || (triesPrimary && p.inc == primary) {
+	for _, p := range j.presentDataNodes() {
+		if triesAll || j.findsClosed(p.inc) || (triesPrimary && p.inc == primary) {
 			ports = append(ports, PostgresPort{Node: p.inc, Port: p.status.Port})
 		}
 	}
@@ -63,71 +91,52 @@ func (m *Machine) PortsToTry(gateways []view.Gateway) []PostgresPort {
 // provesPath reports whether a gateway's new connections reach the primary. One of 0.3.0 reports no path, and proves nothing.
 func provesPath(g view.Gateway) bool { return g.Path.Port != 0 && g.Path.Failure == "" }
 
-// presentDataNodes returns the other members that have a PostgreSQL, and have been heard lately.
-func presentDataNodes(m *Machine) []*peer {
-	var nodes []*peer
-	for _, p := range m.peers {
-		member := m.st.Member(p.inc)
-		if member != nil && !member.Witness && m.present(p) {
-			nodes = append(nodes, p)
-		}
-	}
-	return nodes
-}
-
-func isClosedToAnyPeer(m *Machine, node cluster.Incarnation) bool {
-	return m.anyMember(func(p *peer) bool { return m.present(p) && slices.Contains(p.status.ClosedPorts, node) })
+func (j *portJob) isClosedToAnyPeer(node cluster.Incarnation) bool {
+	return j.anyMember(func(p *peer) bool { return j.present(p) && slices.Contains(p.status.ClosedPorts, node) })
 }
 
 // isClosedToAllPeers reports whether other data nodes are there, and none connects to this one. An older version lists no
 // closed ports, and so counts as one that connects.
-func isClosedToAllPeers(m *Machine) bool {
-	connects := func(p *peer) bool { return !slices.Contains(p.status.ClosedPorts, m.opt.Self) }
-	return isClosedToAnyPeer(m, m.opt.Self) && !slices.ContainsFunc(presentDataNodes(m), connects)
+func (j *portJob) isClosedToAllPeers() bool {
+	connects := func(p *peer) bool { return !slices.Contains(p.status.ClosedPorts, j.opt.Self) }
+	return j.isClosedToAnyPeer(j.opt.Self) && !slices.ContainsFunc(j.presentDataNodes(), connects)
 }
 
-// portWatch is what a node knows of its own PostgreSQL port and those of the others.
-type portWatch struct {
-	seen        PortsSeen     // the last one
-	closedSince time.Duration // when all peers began to fail to connect to this node; zero: they do not
-	isClosed    bool          // that has lasted for closedPortLimit
-}
-
-func (w *portWatch) findsClosed(node cluster.Incarnation) bool {
-	return slices.Contains(w.seen.Closed, node)
+func (j *portJob) findsClosed(node cluster.Incarnation) bool {
+	return slices.Contains(j.seen.Closed, node)
 }
 
 // findsOpen reports whether this node has just connected to another, and no peer has failed to.
-func (w *portWatch) findsOpen(m *Machine, node cluster.Incarnation) bool {
-	return slices.Contains(w.seen.Open, node) && !isClosedToAnyPeer(m, node)
+func (j *portJob) findsOpen(node cluster.Incarnation) bool {
+	return slices.Contains(j.seen.Open, node) && !j.isClosedToAnyPeer(node)
 }
 
 // isClosedToAllGateways is also true if there is no gateway. One of 0.3.0 never says that it fails.
-func (w *portWatch) isClosedToAllGateways(self cluster.NodeName) bool {
-	return !slices.ContainsFunc(w.seen.Gateways, func(g view.Gateway) bool { return g.Path.Unreachable != self })
+func (j *portJob) isClosedToAllGateways() bool {
+	return !slices.ContainsFunc(j.seen.Gateways, func(g view.Gateway) bool { return g.Path.Unreachable != j.opt.Name })
 }
 
-func (w *portWatch) step(m *Machine) {
-	shouldListen := m.node.serving || m.pg.Streaming
-	w.isClosed = m.timeCondition(&w.closedSince, shouldListen && isClosedToAllPeers(m)) >= closedPortLimit
-	m.node.closedPrimary.step(m, w)
+func (j *portJob) step() {
+	shouldListen := j.host.admitsClients() || j.pg.Streaming
+	j.isClosed = j.timeCondition(&j.closedSince, shouldListen && j.isClosedToAllPeers()) >= closedPortLimit
+	j.considerHandover()
 }
 
-func (w *portWatch) addProblem(l *cluster.Problems, port int, primary *closedPrimary) {
-	if !w.isClosed {
+func (j *portJob) addProblem(l *cluster.Problems) {
+	if !j.isClosed {
 		return
 	}
 	p := cluster.Problem{
 		Code: "port_closed", Severity: cluster.SeverityError, Summary: "the other nodes cannot connect to its PostgreSQL",
-		Remedy: fmt.Sprintf("Open port %d in the firewall of its machine", port), Command: primary.command,
+		Remedy: fmt.Sprintf("Open port %d in the firewall of its machine", j.opt.Port), Command: j.primary.command,
 	}
-	if primary.obstacle != "" {
-		p.Remedy += ". " + primary.obstacle
+	if j.primary.obstacle != "" {
+		p.Remedy += ". " + j.primary.obstacle
 	}
 	*l = append(*l, p)
 }
 
-// closedPrimary decides whether a primary to which nobody can connect hands over. It lasts for one epoch.
+// closedPrimary is what decides whether a primary to which nobody can connect hands over. It lasts for one epoch.
 type closedPrimary struct {
 	obstacle string // why it does not, as a sentence
 	command  string // that overcomes it
@@ -138,65 +147,66 @@ type closedPrimary struct {
 	triedAt  time.Duration
 }
 
-func (c *closedPrimary) step(m *Machine, w *portWatch) {
+func (j *portJob) considerHandover() {
+	c := &j.primary
 	c.obstacle, c.command = "", ""
-	nobodyConnects := m.node.serving && w.closedSince != 0 && w.isClosedToAllGateways(m.opt.Name)
-	closedFor := m.timeCondition(&c.since, nobodyConnects && !w.findsClosed(m.opt.Self))
+	nobodyConnects := j.host.admitsClients() && j.closedSince != 0 && j.isClosedToAllGateways()
+	closedFor := j.timeCondition(&c.since, nobodyConnects && !j.findsClosed(j.opt.Self))
 	if !nobodyConnects {
 		return
 	}
 	// A primary whose port was open for a while, the probation, has not just inherited its predecessor's fault.
-	c.isProven = c.isProven || m.now >= max(c.closedAt, m.epochAt)+probation
-	c.closedAt = m.now
+	c.isProven = c.isProven || j.now >= max(c.closedAt, j.epochAt)+probation
+	c.closedAt = j.now
 
 	// If even the node itself cannot connect, the cause is not a firewall between the machines.
-	connectsToItself := slices.Contains(w.seen.Open, m.opt.Self)
-	isBusy := m.changeInProgress() || m.tasks.foreground != nil || m.handover.phase != handoverNone
-	if closedFor < closedPortLimit || !connectsToItself || !m.serves() || isBusy {
+	connectsToItself := slices.Contains(j.seen.Open, j.opt.Self)
+	isBusy := j.host.remedyMustWait() || j.tasks.foreground != nil
+	if closedFor < closedPortLimit || !connectsToItself || !j.host.serves() || isBusy {
 		return
 	}
-	order, lost := planClosedHandover(m, w)
+	order, lost := j.planHandover()
 	switch {
-	case order.target == 0 || !m.leaderView().OthersCouldServe():
+	case order.target == 0 || !j.host.leaderView().OthersCouldServe():
 		c.obstacle = "It stays the primary, because no other node with an open port could serve"
-	case m.st.Paused:
+	case j.st.Paused:
 		c.obstacle = "It stays the primary while failover is paused"
-	case !c.isProven && followsTwoClosedPrimaries(m):
+	case !c.isProven && j.followsTwoClosedPrimaries():
 		c.obstacle = "It stays the primary, because the last two had the same fault"
 	case lost != 0 && order.kind == handoverForCutOff: // a switchover needs a standby that streams
 		c.obstacle, c.command = lost.objectionToFailover()
 	case lost != 0:
 		c.obstacle, c.command = lost.objection()
-	case m.tryRepeatSince(&c.triedAt, closedHandoverRepeat):
-		m.handover.begin(m, order)
+	case j.tryRepeatSince(&c.triedAt, closedHandoverRepeat):
+		j.host.beginHandover(order)
 	}
 }
 
 // followsTwoClosedPrimaries reports whether the fault seems to go wherever the primary goes, as a limit on the rate of
 // connections would.
-func followsTwoClosedPrimaries(m *Machine) bool {
-	return m.st.BeganByHandover(m.epoch(), cluster.WasUnreachable) && m.st.BeganByHandover(m.epoch()-1, cluster.WasUnreachable)
+func (j *portJob) followsTwoClosedPrimaries() bool {
+	return j.st.BeganByHandover(j.epoch(), cluster.WasUnreachable) && j.st.BeganByHandover(j.epoch()-1, cluster.WasUnreachable)
 }
 
-// planClosedHandover returns the handover that would help, and what it would lose. Without one, the target is zero.
-func planClosedHandover(m *Machine, w *portWatch) (handoverOrder, losses) {
-	isOpen := func(p *peer) bool { return w.findsOpen(m, p.inc) }
-	if m.anyMember(func(p *peer) bool { return m.present(p) && p.status.Streaming }) {
-		target, lost := m.cheapestSuccessor(handoverForClosedPort, isOpen)
+// planHandover returns the handover that would help, and what it would lose. Without one, the target is zero.
+func (j *portJob) planHandover() (handoverOrder, losses) {
+	isOpen := func(p *peer) bool { return j.findsOpen(p.inc) }
+	if j.anyMember(func(p *peer) bool { return j.present(p) && p.status.Streaming }) {
+		target, lost := j.host.cheapestSuccessor(handoverForClosedPort, isOpen)
 		return handoverOrder{kind: handoverForClosedPort, target: target}, lost
 	}
 
 	// The replication connections have ended too, so no standby could get the WAL of a shutdown. The election then chooses
 	// the successor, and every node that could win must be fit.
-	order, lost := handoverOrder{kind: handoverForCutOff}, m.lossesWithAnySuccessor(handoverForCutOff)
-	for _, p := range presentDataNodes(m) {
+	order, lost := handoverOrder{kind: handoverForCutOff}, j.host.lossesWithAnySuccessor(handoverForCutOff)
+	for _, p := range j.presentDataNodes() {
 		if !p.status.Eligible {
 			continue
 		}
 		if !isOpen(p) {
 			return handoverOrder{}, 0
 		}
-		if !m.slots.surviveOn(p.status) {
+		if !j.host.slotsSurviveOn(p.status) {
 			lost |= lossOfSlots
 		}
 		order.target = p.inc

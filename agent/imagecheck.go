@@ -24,8 +24,24 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// imageState is what the image checks have found, and when the next one is due.
-type imageState struct {
+type imageHost interface {
+	effects
+	serves() bool
+	admitsClients() bool
+	following() bool
+	starving() bool
+	refusesWrites() bool
+	handsOver() bool
+	upgradeAwaitsImageCheck() bool
+}
+
+// imageJob runs the image checks, and keeps what they have found.
+type imageJob struct {
+	*core
+	host imageHost
+
+	checkedAsPrimary bool // a check has succeeded while this node was the primary of the present epoch
+
 	// Of the last check that succeeded.
 	found              []string           // the differences between the image and the data, in words
 	lacks              bool               // the image lacks something that clients use
@@ -66,10 +82,15 @@ const (
 	maxStatusItems = 5 // how many items of a list a status carries
 )
 
+func (j *imageJob) newEpoch() { j.checkedAsPrimary = false }
+
+// expedite makes the next check due.
+func (j *imageJob) expedite() { j.next = 0 }
+
 // differences lists the differences for the status.
-func (d *imageState) differences() []string {
-	lines := slices.Clone(d.found[:min(maxStatusItems, len(d.found))])
-	if d.indexCheck == cluster.IndexCheckPending {
+func (j *imageJob) differences() []string {
+	lines := slices.Clone(j.found[:min(maxStatusItems, len(j.found))])
+	if j.indexCheck == cluster.IndexCheckPending {
 		lines = append(lines, "the collation versions of this image differ from those recorded in the data: "+
 			"its indexes on collatable columns are being checked")
 	}
@@ -77,53 +98,52 @@ func (d *imageState) differences() []string {
 }
 
 // advice lists the advice for the status. Updates of the data can only be made on the primary.
-func (d *imageState) advice(primary bool) (lines []string) {
+func (j *imageJob) advice(primary bool) (lines []string) {
 	if primary {
-		lines = slices.Clone(d.updates[:min(maxStatusItems, len(d.updates))])
+		lines = slices.Clone(j.updates[:min(maxStatusItems, len(j.updates))])
 	}
-	if d.progress != "" {
-		lines = append(lines, d.progress)
+	if j.progress != "" {
+		lines = append(lines, j.progress)
 	}
-	if d.failure != "" {
-		lines = append(lines, fmt.Sprintf("%s, and tries again: %.500s", cluster.NotCompared, d.failure))
+	if j.failure != "" {
+		lines = append(lines, fmt.Sprintf("%s, and tries again: %.500s", cluster.NotCompared, j.failure))
 	}
 	return lines
 }
 
-// startImageCheck starts a check if one is due, and this node has time for it.
-func (m *Machine) startImageCheck() {
-	d := &m.image
-	withAmcheck := m.amcheckInUse()
-	due := m.now >= d.next || d.reindexRequested || withAmcheck != d.withAmcheck
-	if !due || !m.mayCheckImage() {
+// startIfDue starts a check if one is due, and this node has time for it.
+func (j *imageJob) startIfDue() {
+	withAmcheck := j.amcheckInUse()
+	due := j.now >= j.next || j.reindexRequested || withAmcheck != j.withAmcheck
+	if !due || !j.mayStart() {
 		return
 	}
-	primary := m.node.serving
-	m.runTask(Task{
+	primary := j.host.admitsClients()
+	j.host.runTask(Task{
 		Kind:      TaskCheckImage,
 		Limit:     imageCheckTimeout,
 		Primary:   primary,
 		Checks:    withAmcheck,
-		Rebuild:   primary && d.reindexRequested,
-		Upgraded:  primary && !m.node.imageChecked && m.firstSinceUpgrade(),
-		Withdrawn: primary && m.wantsRebuild(),
+		Rebuild:   primary && j.reindexRequested,
+		Upgraded:  primary && !j.checkedAsPrimary && j.firstSinceUpgrade(),
+		Withdrawn: primary && j.wantsRebuild(),
 	})
-	d.withAmcheck = withAmcheck
-	d.reindexRequested = false
+	j.withAmcheck = withAmcheck
+	j.reindexRequested = false
 }
 
-// mayCheckImage reports whether a check would delay nothing that clients wait for.
-func (m *Machine) mayCheckImage() bool {
-	healthy := m.node.serving || (m.following() && m.pg.Streaming)
-	busy := m.tasks.foreground != nil || m.handover.active() || m.tasks.inBackground(TaskCheckImage)
-	epochIsOldEnough := m.now >= m.epochAt+m.imageCheckDelay()
+// mayStart reports whether a check would delay nothing that clients wait for.
+func (j *imageJob) mayStart() bool {
+	healthy := j.host.admitsClients() || (j.host.following() && j.pg.Streaming)
+	busy := j.tasks.foreground != nil || j.host.handsOver() || j.tasks.inBackground(TaskCheckImage)
+	epochIsOldEnough := j.now >= j.epochAt+j.delay()
 	return healthy && !busy && epochIsOldEnough
 }
 
-// imageCheckDelay is how long after the start of an epoch the check waits. On a starving node the clients log in first.
-func (m *Machine) imageCheckDelay() time.Duration {
-	isAwaited := m.image.reindexRequested || m.image.stale.withdrawn != "" || m.upgrade.attempt.phase == upgradeIndexCheck
-	if m.starving() && !isAwaited {
+// delay is how long after the start of an epoch the check waits. On a starving node the clients log in first.
+func (j *imageJob) delay() time.Duration {
+	isAwaited := j.reindexRequested || j.stale.withdrawn != "" || j.host.upgradeAwaitsImageCheck()
+	if j.host.starving() && !isAwaited {
 		return starvedImageCheckDelay
 	}
 	return imageCheckDelay
@@ -131,129 +151,126 @@ func (m *Machine) imageCheckDelay() time.Duration {
 
 // amcheckInUse reports, on a primary, whether a standby needs amcheck to check its indexes, and on a standby, whether the
 // primary has created it. A change makes an image check due, so that neither side waits for its next periodic one.
-func (m *Machine) amcheckInUse() bool {
-	if m.node.serving {
-		return slices.ContainsFunc(m.peers, func(p *peer) bool {
+func (j *imageJob) amcheckInUse() bool {
+	if j.host.admitsClients() {
+		return slices.ContainsFunc(j.peers, func(p *peer) bool {
 			// Texts is the state of the peer's check of its indexes on text.
 			return p.status != nil && p.status.Texts != cluster.IndexCheckNotNeeded
 		})
 	}
-	primary := m.peers.get(m.st.Primary())
+	primary := j.peers.get(j.st.Primary())
 	return primary != nil && primary.status != nil && primary.status.Checks
 }
 
 // recordProgress notes which index is being checked or rebuilt. Once a check has reached the indexes, their order counts
 // as unverified.
-func (d *imageState) recordProgress(t *runningTask, note string, now time.Duration) {
-	isFirstIndex := d.progress == ""
+func (j *imageJob) recordProgress(t *runningTask, note string) {
+	isFirstIndex := j.progress == ""
 	if isFirstIndex {
-		d.beforeIndexes = now - t.began
+		j.beforeIndexes = j.now - t.began
 	}
-	d.progress = note
+	j.progress = note
 	if t.Rebuild || t.Withdrawn { // which says nothing about collations
 		return
 	}
-	if d.indexCheck == cluster.IndexCheckNotNeeded || d.indexCheck == cluster.IndexCheckUnavailable {
-		d.indexCheck = cluster.IndexCheckPending
+	if j.indexCheck == cluster.IndexCheckNotNeeded || j.indexCheck == cluster.IndexCheckUnavailable {
+		j.indexCheck = cluster.IndexCheckPending
 	}
 }
 
-// onImageChecked records the end of a check, and schedules the next one.
-func (m *Machine) onImageChecked(t *runningTask, e Done) {
-	m.recordImageCheckError(t, e.Err)
-	d := &m.image
+// onTaskDone records the end of a check, and schedules the next one.
+func (j *imageJob) onTaskDone(t *runningTask, e Done) {
+	j.recordError(t, e.Err)
 	// The pause grows with the work that the next check will repeat. The time spent on indexes counts only if their check
 	// is still pending: then it was cut short, usually by a recovery conflict.
-	repeatedWork := m.now - t.began
-	if d.progress != "" && e.Result.Texts != cluster.IndexCheckPending {
-		repeatedWork = d.beforeIndexes
+	repeatedWork := j.now - t.began
+	if j.progress != "" && e.Result.Texts != cluster.IndexCheckPending {
+		repeatedWork = j.beforeIndexes
 	}
-	d.progress = ""
+	j.progress = ""
 	if e.Err == nil {
-		m.recordImageFindings(t, &e.Result)
+		j.recordFindings(t, &e.Result)
 	}
-	d.next = m.now + d.pauseAfter(repeatedWork, e.Err != nil)
-	if m.wantsRebuild() && (e.Err == nil || t.Withdrawn) {
-		d.next = m.now + pauseBeforeRebuild(t.Withdrawn, m.now-t.began)
+	j.next = j.now + j.pauseAfter(repeatedWork, e.Err != nil)
+	if j.wantsRebuild() && (e.Err == nil || t.Withdrawn) {
+		j.next = j.now + pauseBeforeRebuild(t.Withdrawn, j.now-t.began)
 	}
 }
 
-// recordImageCheckError records whether an image check completed. A single quick failure is not reported: Postgres may
+// recordError records whether an image check completed. A single quick failure is not reported: Postgres may
 // be starting, or busy.
-func (m *Machine) recordImageCheckError(t *runningTask, err error) {
-	d := &m.image
+func (j *imageJob) recordError(t *runningTask, err error) {
 	if err == nil {
-		d.failed, d.failure = false, ""
+		j.failed, j.failure = false, ""
 		return
 	}
 	if t.canceled {
 		return
 	}
-	isFirstAndQuick := !d.failed && m.now < t.began+imageRecheckInterval
-	d.failed = true
+	isFirstAndQuick := !j.failed && j.now < t.began+imageRecheckInterval
+	j.failed = true
 	if isFirstAndQuick {
 		return
 	}
-	if d.failure == "" {
-		m.log(true, cluster.NotCompared, "", err.Error())
+	if j.failure == "" {
+		j.host.log(true, cluster.NotCompared, "", err.Error())
 	}
-	d.failure = err.Error()
+	j.failure = err.Error()
 }
 
-// recordImageFindings takes over the result of a check, and logs what has changed.
-func (m *Machine) recordImageFindings(t *runningTask, r *Result) {
-	d := &m.image
-	m.node.imageChecked = t.Primary && t.Epoch == m.epoch()
-	m.logIndexCheck(r.Texts)
-	m.logListChange(d.found, r.Differs, "this image compared with the data", "all versions are the same")
-	d.found = r.Differs
-	d.lacks = r.Lacks
-	d.indexCheck = r.Texts
-	d.rebuild = r.Rebuild
-	d.stale = staleIndexes{inUse: r.Stale, withdrawn: r.Withdrawn, obstacle: r.Obstacle}
-	d.updates = r.Advice
-	d.weakCommitSettings = r.Weak
-	d.amcheckCreated = t.Primary && t.Checks
-	if !m.node.serving { // only a primary knows what its standbys lack
-		d.notReplicated = nil
+// recordFindings takes over the result of a check, and logs what has changed.
+func (j *imageJob) recordFindings(t *runningTask, r *Result) {
+	j.checkedAsPrimary = t.Primary && t.Epoch == j.epoch()
+	j.logIndexCheck(r.Texts)
+	j.logListChange(j.found, r.Differs, "this image compared with the data", "all versions are the same")
+	j.found = r.Differs
+	j.lacks = r.Lacks
+	j.indexCheck = r.Texts
+	j.rebuild = r.Rebuild
+	j.stale = staleIndexes{inUse: r.Stale, withdrawn: r.Withdrawn, obstacle: r.Obstacle}
+	j.updates = r.Advice
+	j.weakCommitSettings = r.Weak
+	j.amcheckCreated = t.Primary && t.Checks
+	if !j.host.admitsClients() { // only a primary knows what its standbys lack
+		j.notReplicated = nil
 		return
 	}
-	m.logListChange(d.notReplicated, r.NotCopied, "some objects are not replicated", "everything is replicated now")
-	d.notReplicated = r.NotCopied
+	j.logListChange(j.notReplicated, r.NotCopied, "some objects are not replicated", "everything is replicated now")
+	j.notReplicated = r.NotCopied
 }
 
 // logListChange warns of a list of findings that has changed. If it has become empty, ifEmpty is logged in its place.
-func (m *Machine) logListChange(before, after []string, msg, ifEmpty string) {
+func (j *imageJob) logListChange(before, after []string, msg, ifEmpty string) {
 	if now := strings.Join(after, "; "); now != strings.Join(before, "; ") {
-		m.log(now != "", msg, "", cmp.Or(now, ifEmpty))
+		j.host.log(now != "", msg, "", cmp.Or(now, ifEmpty))
 	}
 }
 
 // logIndexCheck logs that a change of collation version has not affected the indexes.
-func (m *Machine) logIndexCheck(now cluster.IndexCheck) {
-	before := m.image.indexCheck
+func (j *imageJob) logIndexCheck(now cluster.IndexCheck) {
+	before := j.indexCheck
 	switch {
 	case now == before:
 	case now == cluster.IndexCheckPassed:
-		m.log(false, "indexes checked", "",
+		j.host.log(false, "indexes checked", "",
 			"this image has different collation versions, and all indexes on collatable columns passed the check")
 	case now == cluster.IndexCheckNotNeeded && before != cluster.IndexCheckUnavailable:
-		m.log(false, "indexes checked", "",
+		j.host.log(false, "indexes checked", "",
 			"all indexes on collatable columns passed the check, and the data records the collation versions of this image")
 	}
 }
 
 // pauseAfter is how long the next check waits. It comes sooner while something is wrong, so that a repair shows soon.
-func (d *imageState) pauseAfter(work time.Duration, failed bool) time.Duration {
-	hasFindings := len(d.found) > 0 || len(d.notReplicated) > 0 || d.indexCheck != cluster.IndexCheckNotNeeded
+func (j *imageJob) pauseAfter(work time.Duration, failed bool) time.Duration {
+	hasFindings := len(j.found) > 0 || len(j.notReplicated) > 0 || j.indexCheck != cluster.IndexCheckNotNeeded
 	interval := imageCheckInterval
 	if failed || hasFindings {
 		interval = imageRecheckInterval
 	}
 	switch {
-	case failed && d.failure == "": // the failure is not reported yet
+	case failed && j.failure == "": // the failure is not reported yet
 		return interval
-	case failed || d.lacks:
+	case failed || j.lacks:
 		return max(interval, imageRetryPauseFactor*work)
 	}
 	return max(interval, imageCheckPauseFactor*work)
@@ -261,36 +278,35 @@ func (d *imageState) pauseAfter(work time.Duration, failed bool) time.Duration {
 
 // handleReindex has the primary rebuild the indexes that are misordered under its collations, or stale (PROTOCOL 5.4.j,
 // 8.6.a). It answers at once, and the next image check does the work.
-func (m *Machine) handleReindex(from cluster.Incarnation, r cluster.Request) {
-	if !m.serves() {
-		if !m.forwardToPrimary(from, r) {
-			m.refuse(from, r, msgNoPrimary)
+func (j *imageJob) handleReindex(from cluster.Incarnation, r cluster.Request) {
+	if !j.host.serves() {
+		if !j.host.forwardToPrimary(from, r) {
+			j.host.refuse(from, r, msgNoPrimary)
 		}
 		return
 	}
-	d := &m.image
-	misorderedOn := slices.IndexFunc(m.peers, func(p *peer) bool {
-		return m.present(p) && p.status.Texts == cluster.IndexCheckFailed
+	misorderedOn := slices.IndexFunc(j.peers, func(p *peer) bool {
+		return j.present(p) && p.status.Texts == cluster.IndexCheckFailed
 	})
 	accept := func(msg string) {
-		d.reindexRequested = true
-		m.answer(from, r.ID, done(msg))
+		j.reindexRequested = true
+		j.host.answer(from, r.ID, done(msg))
 	}
 	switch {
-	case d.rebuild != "":
-		accept("the primary rebuilds " + d.rebuild + ". Clients are not interrupted. Unique indexes come first: if " +
+	case j.rebuild != "":
+		accept("the primary rebuilds " + j.rebuild + ". Clients are not interrupted. Unique indexes come first: if " +
 			"duplicates were inserted meanwhile, pgquorum status lists them. It also shows the progress")
-	case d.stale.all() != "" && m.node.imageChecked:
-		accept("the primary rebuilds " + d.stale.all() + ". pgquorum status shows the progress")
-	case d.indexCheck != cluster.IndexCheckNotNeeded:
-		m.refuse(from, r, "the index check has not finished yet: see pgquorum status")
+	case j.stale.all() != "" && j.checkedAsPrimary:
+		accept("the primary rebuilds " + j.stale.all() + ". pgquorum status shows the progress")
+	case j.indexCheck != cluster.IndexCheckNotNeeded:
+		j.host.refuse(from, r, "the index check has not finished yet: see pgquorum status")
 	case misorderedOn >= 0:
-		name := string(m.st.NameOf(m.peers[misorderedOn].inc))
-		m.refuse(from, r, "the indexes match the collations of this primary's image, but not those of "+name+
+		name := string(j.st.NameOf(j.peers[misorderedOn].inc))
+		j.host.refuse(from, r, "the indexes match the collations of this primary's image, but not those of "+name+
 			". If all nodes are to run that image, run pgquorum switchover "+name+" first")
-	case !m.node.imageChecked: // no check has ended in this epoch, as when a script reacts to a failover
+	case !j.checkedAsPrimary: // no check has ended in this epoch, as when a script reacts to a failover
 		accept("the primary examines its indexes, and rebuilds those that need it. pgquorum status shows the progress")
 	default:
-		m.answer(from, r.ID, done("no index needs a rebuild"))
+		j.host.answer(from, r.ID, done("no index needs a rebuild"))
 	}
 }

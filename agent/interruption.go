@@ -14,9 +14,19 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// interruptionState finds the outages that this primary ends itself, without an election.
-type interruptionState struct {
-	epoch    cluster.Epoch             // the last one in which this process has admitted clients
+type interruptionHost interface {
+	effects
+	serves() bool
+	admitsClients() bool
+	leaseValid() bool
+}
+
+// interruptionJob finds the outages that this primary ends itself, without an election.
+type interruptionJob struct {
+	*core
+	host interruptionHost
+
+	servedIn cluster.Epoch             // the last epoch in which this process has admitted clients
 	servedAt time.Duration             // when it last served
 	cause    cluster.InterruptionCause // why it has not since then; empty: it serves
 	unsent   []endedInterruption       // those that raft has not applied yet, oldest first
@@ -38,78 +48,75 @@ const (
 	unsentMax  = 32 // further ones are dropped
 )
 
-// trackInterruptions notices when this primary stops and resumes serving. It is called after each step.
-func (m *Machine) trackInterruptions() {
-	if m.st == nil || !m.isPrimary() {
+// track notices when this primary stops and resumes serving. It is called after each step.
+func (j *interruptionJob) track() {
+	if j.st == nil || !j.isPrimary() {
 		return
 	}
-	s := &m.interruptions
-	hasServed := s.epoch == m.epoch()
+	hasServed := j.servedIn == j.epoch()
 	switch {
-	case !hasServed && !m.node.serving:
+	case !hasServed && !j.host.admitsClients():
 		return
 	case !hasServed:
-		m.onFirstService()
-	case !m.node.serving:
-		s.cause = cluster.PostgresRestarted
-	case !m.leaseValid():
-		s.cause = cmp.Or(s.cause, cluster.LeaseLapsed)
+		j.onFirstService()
+	case !j.host.admitsClients():
+		j.cause = cluster.PostgresRestarted
+	case !j.host.leaseValid():
+		j.cause = cmp.Or(j.cause, cluster.LeaseLapsed)
 	default:
-		if s.cause != "" {
-			m.endInterruption(s.cause, m.now-s.servedAt)
+		if j.cause != "" {
+			j.endInterruption(j.cause, j.now-j.servedAt)
 		}
-		s.cause = ""
-		s.servedAt = m.now
+		j.cause = ""
+		j.servedAt = j.now
 	}
-	m.proposeInterruption()
+	j.proposeOldest()
 }
 
 // onFirstService is called when this process first serves in an epoch. If an earlier process has served in it, the
 // container's restart was an interruption.
-func (m *Machine) onFirstService() {
-	m.interruptions = interruptionState{epoch: m.epoch(), servedAt: m.now}
-	if m.st.Epoch().Served == 0 {
+func (j *interruptionJob) onFirstService() {
+	*j = interruptionJob{core: j.core, host: j.host, servedIn: j.epoch(), servedAt: j.now}
+	if j.st.Epoch().Served == 0 {
 		return
 	}
 	var took time.Duration // known only if that process shut Postgres down
-	if m.opt.StoppedFor > 0 {
-		took = m.opt.StoppedFor + m.now - m.opt.Start
+	if j.opt.StoppedFor > 0 {
+		took = j.opt.StoppedFor + j.now - j.opt.Start
 	}
-	m.endInterruption(cluster.NodeRestarted, took)
+	j.endInterruption(cluster.NodeRestarted, took)
 }
 
 // endInterruption queues an interruption that ends now, if the cluster's version records them.
-func (m *Machine) endInterruption(cause cluster.InterruptionCause, took time.Duration) {
-	s := &m.interruptions
-	if len(s.unsent) == 0 {
-		s.after = m.st.LastInterruption()
+func (j *interruptionJob) endInterruption(cause cluster.InterruptionCause, took time.Duration) {
+	if len(j.unsent) == 0 {
+		j.after = j.st.LastInterruption()
 	}
-	if m.st.Level >= cluster.LevelInterruptions && len(s.unsent) < unsentMax {
-		s.unsent = append(s.unsent, endedInterruption{cause, m.now, took})
+	if j.st.Level >= cluster.LevelInterruptions && len(j.unsent) < unsentMax {
+		j.unsent = append(j.unsent, endedInterruption{cause, j.now, took})
 	}
 }
 
-// proposeInterruption repeats the oldest proposal until it is applied: after an outage, raft may have no leader yet.
-func (m *Machine) proposeInterruption() {
-	s := &m.interruptions
-	oldestIsApplied := len(s.unsent) > 0 && s.after != m.st.LastInterruption()
+// proposeOldest repeats the oldest proposal until it is applied: after an outage, raft may have no leader yet.
+func (j *interruptionJob) proposeOldest() {
+	oldestIsApplied := len(j.unsent) > 0 && j.after != j.st.LastInterruption()
 	if oldestIsApplied {
-		s.unsent = s.unsent[1:]
-		s.after = m.st.LastInterruption()
+		j.unsent = j.unsent[1:]
+		j.after = j.st.LastInterruption()
 	}
-	if len(s.unsent) == 0 || !m.serves() {
+	if len(j.unsent) == 0 || !j.host.serves() {
 		return
 	}
-	oldest, newest := s.unsent[0], s.unsent[len(s.unsent)-1]
-	lapsedLately := newest.cause == cluster.LeaseLapsed && m.now < newest.at+lapseQuiet
+	oldest, newest := j.unsent[0], j.unsent[len(j.unsent)-1]
+	lapsedLately := newest.cause == cluster.LeaseLapsed && j.now < newest.at+lapseQuiet
 	if lapsedLately {
 		return
 	}
-	m.propose("resumed", cluster.Command{Resumed: &cluster.Resumed{
-		After: s.after,
-		Epoch: s.epoch,
+	j.host.propose("resumed", cluster.Command{Resumed: &cluster.Resumed{
+		After: j.after,
+		Epoch: j.servedIn,
 		Cause: oldest.cause,
 		ForMS: (oldest.took + time.Millisecond - 1).Milliseconds(), // rounded up, because zero means unknown
-		AgoMS: (m.now - oldest.at).Milliseconds(),
+		AgoMS: (j.now - oldest.at).Milliseconds(),
 	}})
 }

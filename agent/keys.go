@@ -35,8 +35,20 @@ type KeysTask struct {
 	Running  bool   // reload the certificate, and find out which passwords the data has
 }
 
-// keysState belongs to the rotation of certificates and passwords.
-type keysState struct {
+type keysHost interface {
+	effects
+	serves() bool
+	admitsClients() bool
+	role() cluster.Role
+	upstreamNode() cluster.Incarnation
+	expediteStatus()
+}
+
+// keysJob rotates the certificates and passwords.
+type keysJob struct {
+	*core
+	host keysHost
+
 	done     KeysTask       // what the last successful task has put into force
 	inData   uint64         // the generation of the passwords in this node's data; zero: not known
 	nextAt   time.Duration  // the same task is not repeated before
@@ -51,89 +63,83 @@ type keysRequest struct {
 	index uint64             // the applied index that showed the step; zero: not taken yet
 }
 
-// handleRotateKeys begins or finishes a rotation. Any node proposes that itself, so the request is never forwarded.
-func (m *Machine) handleRotateKeys(from cluster.Incarnation, r cluster.Request) {
+// handle begins or finishes a rotation. Any node proposes that itself, so the request is never forwarded.
+func (j *keysJob) handle(from cluster.Incarnation, r cluster.Request) {
 	switch {
-	case m.st.Level < cluster.LevelConfig:
-		m.refuse(from, r, msgUpdateFirst)
-	case r.Finish && !m.st.RotatingKeys():
-		m.refuse(from, r, "no key rotation is unfinished: `pgquorum rotate-keys` begins one")
-	case !r.Finish && m.st.RotatingKeys(): // another CA would invalidate the files that clients were given
-		m.refuse(from, r, "a key rotation is unfinished: "+keysNextStep)
+	case j.st.Level < cluster.LevelConfig:
+		j.host.refuse(from, r, msgUpdateFirst)
+	case r.Finish && !j.st.RotatingKeys():
+		j.host.refuse(from, r, "no key rotation is unfinished: `pgquorum rotate-keys` begins one")
+	case !r.Finish && j.st.RotatingKeys(): // another CA would invalidate the files that clients were given
+		j.host.refuse(from, r, "a key rotation is unfinished: "+keysNextStep)
 	case r.Finish && r.Seed != "", !r.Finish && r.Seed == "":
-		m.refuse(from, r, "a new seed is needed to begin a key rotation, and none to finish it")
-	case !m.serves() && !m.otherServes():
-		m.refuse(from, r, msgNoPrimary)
+		j.host.refuse(from, r, "a new seed is needed to begin a key rotation, and none to finish it")
+	case !j.host.serves() && !j.otherServes():
+		j.host.refuse(from, r, msgNoPrimary)
 	default:
-		m.keys.requests = append(m.keys.requests, &keysRequest{
-			Request: r, from: from, began: m.now,
-			step: cluster.RotateKeys{After: m.st.KeyStep(), Next: r.Seed},
+		j.requests = append(j.requests, &keysRequest{
+			Request: r, from: from, began: j.now,
+			step: cluster.RotateKeys{After: j.st.KeyStep(), Next: r.Seed},
 		})
 	}
 }
 
-// keysStep puts rotated keys into force on this node, and advances the operators' requests.
-func (m *Machine) keysStep() {
-	if m.st.Keys != nil { // nil: there has never been a rotation
-		m.refreshKeys()
+// step puts rotated keys into force on this node, and advances the operators' requests.
+func (j *keysJob) step() {
+	if j.st.Keys != nil { // nil: there has never been a rotation
+		j.refresh()
 	}
-	m.keys.requests = slices.DeleteFunc(m.keys.requests, m.advanceKeysRequest)
+	j.requests = slices.DeleteFunc(j.requests, j.advanceRequest)
 }
 
-// refreshKeys runs a TaskKeys until Postgres has the state's keys, and the upstream file the upstream's password.
-func (m *Machine) refreshKeys() {
-	k := &m.keys
+// refresh runs a TaskKeys until Postgres has the state's keys, and the upstream file the upstream's password.
+func (j *keysJob) refresh() {
 	// KeyStep counts the steps of all rotations so far, so it changes with each of the two above.
-	want := KeysTask{Step: m.st.KeyStep(), Upstream: m.upstreamKeys(), Running: m.pg.Running}
+	want := KeysTask{Step: j.st.KeyStep(), Upstream: j.upstreamKeys(), Running: j.pg.Running}
 	if !want.Running { // its data may be replaced, so what was known of it does not count
-		k.inData = 0
-		k.done.Running = false
+		j.inData = 0
+		j.done.Running = false
 	}
-	if m.opt.Witness { // it has no Postgres
-		k.done = want
+	if j.opt.Witness { // it has no Postgres
+		j.done = want
 		return
 	}
 	// No event tells when the new passwords have been replayed, so the task is repeated until it finds them.
-	dataIsBehind := want.Running && k.inData != m.st.CurrentSeed().Generation
-	due := want != k.done || (dataIsBehind && m.now >= k.nextAt)
-	if !due || m.now < k.retryAt || m.tasks.inBackground(TaskKeys) {
+	dataIsBehind := want.Running && j.inData != j.st.CurrentSeed().Generation
+	due := want != j.done || (dataIsBehind && j.now >= j.nextAt)
+	if !due || j.now < j.retryAt || j.tasks.inBackground(TaskKeys) {
 		return
 	}
 	// The primary does not wait for its admission: a node that must be rewound to complete the quorum needs the present
 	// password.
-	setsPasswords := m.isPrimary() && m.pg.ReadWrite && m.tasks.foreground == nil
-	m.runTask(Task{Kind: TaskKeys, Limit: keysTaskLimit, Keys: want, Primary: setsPasswords})
+	setsPasswords := j.isPrimary() && j.pg.ReadWrite && j.tasks.foreground == nil
+	j.host.runTask(Task{Kind: TaskKeys, Limit: keysTaskLimit, Keys: want, Primary: setsPasswords})
 }
 
 // upstreamKeys is the generation of the password that this node's upstream accepts. A password changes through WAL, so
 // a standby that is about to be promoted may have an older one than the state. An old password is used only while a
 // member reports it: otherwise whoever knows it could pose as the upstream.
-func (m *Machine) upstreamKeys() uint64 {
-	upstream := m.st.Primary()
-	if c := m.node.catchUp; c != nil && m.electing() {
-		upstream = c.Donor
-	}
-	if p := m.peers.get(upstream); m.present(p) && p.status.Keys != 0 {
+func (j *keysJob) upstreamKeys() uint64 {
+	if p := j.peers.get(j.host.upstreamNode()); j.present(p) && p.status.Keys != 0 {
 		return p.status.Keys
 	}
-	return m.st.CurrentSeed().Generation
+	return j.st.CurrentSeed().Generation
 }
 
-// onKeysDone records what a TaskKeys has put into force, or when to try again.
-func (m *Machine) onKeysDone(t *runningTask, e Done) {
-	k := &m.keys
+// onTaskDone records what a TaskKeys has put into force, or when to try again.
+func (j *keysJob) onTaskDone(t *runningTask, e Done) {
 	switch {
 	case e.Err != nil:
-		k.retryAt = m.now + keysRetry
+		j.retryAt = j.now + keysRetry
 	case e.Result.Keys.Busy:
-		k.retryAt = m.now + keysPoll
+		j.retryAt = j.now + keysPoll
 	default:
-		if k.inData != e.Result.Keys.InData { // standbys choose their password by it
-			m.status.expedite()
+		if j.inData != e.Result.Keys.InData { // standbys choose their password by it
+			j.host.expediteStatus()
 		}
-		k.done = t.Keys
-		k.inData = e.Result.Keys.InData
-		k.nextAt = m.now + keysPoll
+		j.done = t.Keys
+		j.inData = e.Result.Keys.InData
+		j.nextAt = j.now + keysPoll
 	}
 }
 
@@ -143,31 +149,31 @@ type KeysResult struct {
 	Busy   bool   // Postgres is starting or stopping, so the certificate was not reloaded
 }
 
-// advanceKeysRequest proposes a request's step until raft has applied it. It then waits for the running nodes to carry
+// advanceRequest proposes a request's step until raft has applied it. It then waits for the running nodes to carry
 // the step out, and answers.
-func (m *Machine) advanceKeysRequest(o *keysRequest) (answered bool) {
-	late := m.now > o.began+requestTimeout
-	applied := m.st.KeyStep() != o.step.After
+func (j *keysJob) advanceRequest(o *keysRequest) (answered bool) {
+	late := j.now > o.began+requestTimeout
+	applied := j.st.KeyStep() != o.step.After
 	switch {
 	case !applied && late:
-		m.answer(o.from, o.ID, unknown(msgUnconfirmed))
+		j.host.answer(o.from, o.ID, unknown(msgUnconfirmed))
 		return true
 	case !applied:
-		m.propose("rotate keys", cluster.Command{RotateKeys: &o.step})
+		j.host.propose("rotate keys", cluster.Command{RotateKeys: &o.step})
 		return false
 	}
 	if o.index == 0 {
-		o.index = m.applied
+		o.index = j.applied
 	}
-	behind, absent := m.nodesWithOldKeys(o)
+	behind, absent := j.nodesWithOldKeys(o)
 	missing := slices.Concat(behind, absent)
 	// Only the primary changes the passwords, so it is waited for even while it is down.
-	primaryMissing := o.Finish && slices.Contains(missing, string(m.st.NameOf(m.st.Primary())))
+	primaryMissing := o.Finish && slices.Contains(missing, string(j.st.NameOf(j.st.Primary())))
 	worthWaiting := len(behind) > 0 || primaryMissing
 	if worthWaiting && !late {
 		return false
 	}
-	m.answer(o.from, o.ID, keysAnswer(o.Finish, primaryMissing, missing))
+	j.host.answer(o.from, o.ID, keysAnswer(o.Finish, primaryMissing, missing))
 	return true
 }
 
@@ -190,10 +196,10 @@ func keysAnswer(finish, primaryMissing bool, missing []string) cluster.Response 
 
 // nodesWithOldKeys names the members that have not applied a request's step: those that soon will, and those that are
 // down.
-func (m *Machine) nodesWithOldKeys(o *keysRequest) (behind, absent []string) {
+func (j *keysJob) nodesWithOldKeys(o *keysRequest) (behind, absent []string) {
 	generation := cluster.KeyGenerationAt(o.step.After + 1)
-	for _, mb := range m.st.Members {
-		s := m.keysStatusOf(mb.Inc)
+	for _, mb := range j.st.Members {
+		s := j.statusOf(mb.Inc)
 		needsPasswords := o.Finish && !mb.Witness // otherwise it is enough that it has applied raft's entry
 		switch {
 		case s == nil, needsPasswords && s.Role == cluster.RoleDown:
@@ -205,22 +211,22 @@ func (m *Machine) nodesWithOldKeys(o *keysRequest) (behind, absent []string) {
 	return behind, absent
 }
 
-// keysStatusOf returns a member's status, or nil if it has not been heard lately. That of this node has only the fields
+// statusOf returns a member's status, or nil if it has not been heard lately. That of this node has only the fields
 // that nodesWithOldKeys reads.
-func (m *Machine) keysStatusOf(inc cluster.Incarnation) *cluster.Status {
-	if inc == m.opt.Self {
-		return &cluster.Status{Role: m.role(), RaftMatch: m.applied, Keys: m.keys.inData}
+func (j *keysJob) statusOf(inc cluster.Incarnation) *cluster.Status {
+	if inc == j.opt.Self {
+		return &cluster.Status{Role: j.host.role(), RaftMatch: j.applied, Keys: j.inData}
 	}
-	if p := m.peers.get(inc); m.present(p) {
+	if p := j.peers.get(inc); j.present(p) {
 		return p.status
 	}
 	return nil
 }
 
-// addKeysStatus reports which passwords the data has, and reminds the operator of an unfinished rotation.
-func (m *Machine) addKeysStatus(s *cluster.Status) {
-	s.Keys = m.keys.inData
-	if m.node.serving && m.st != nil && m.st.RotatingKeys() {
+// addStatus reports which passwords the data has, and reminds the operator of an unfinished rotation.
+func (j *keysJob) addStatus(s *cluster.Status) {
+	s.Keys = j.inData
+	if j.host.admitsClients() && j.st != nil && j.st.RotatingKeys() {
 		s.Advice = append(s.Advice, "a key rotation is unfinished: "+keysNextStep)
 	}
 }

@@ -43,7 +43,6 @@ type leaderState struct {
 	// Every node keeps these up to date, so that it has them if it becomes the leader.
 	attempts  int  // epochs in a row whose primary has not served, the present one included
 	hasServed bool // the primary of the present epoch has served
-	outageClock
 
 	rule cluster.RuleID // the last decision of the tables; empty while this node does not ask them
 	why  string         // that decision, in words
@@ -74,12 +73,11 @@ type timedReport struct {
 // becomeLeader forgets all that is left from an earlier time as the leader.
 func (l *leaderState) becomeLeader(now time.Duration) {
 	*l = leaderState{
-		since:       now,
-		attempts:    l.attempts,
-		hasServed:   l.hasServed,
-		outageClock: l.outageClock,
-		rule:        l.rule,
-		why:         l.why,
+		since:     now,
+		attempts:  l.attempts,
+		hasServed: l.hasServed,
+		rule:      l.rule,
+		why:       l.why,
 	}
 }
 
@@ -171,7 +169,7 @@ func (m *Machine) applyLeaderOutcome(rule cluster.RuleID, o cluster.LeaderOutcom
 	switch {
 	case o.Command != nil:
 		if begin := o.Command.BeginElection; begin != nil {
-			begin.Silent = m.outageMS(down)
+			begin.Silent = m.outage.lengthMS(down)
 		}
 		m.propose("lead "+string(rule), *o.Command)
 		if elect := o.Command.Elect; elect != nil {
@@ -247,7 +245,7 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 	m.dropVoidUndo()
 	self := m.Status()
 	if self.Serving { // this node gets no status from itself
-		l.observe(m.now, &self)
+		m.outage.observe(&self)
 	}
 	v := &cluster.LeaderView{
 		State:   m.st,

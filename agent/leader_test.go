@@ -38,17 +38,17 @@ func TestOutageOfAHungPostgres(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	stuck := cluster.StuckDeadline.Milliseconds()
 	l.m.leader.hasServed = false // as after a start
-	if got := l.m.outageMS(nil); got != cluster.SilentUnknown {
+	if got := l.m.outage.lengthMS(nil); got != cluster.SilentUnknown {
 		t.Errorf("a node that has not seen the primary serve knows of an outage of %d ms", got)
 	}
 	l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RolePromoting, Epoch: 2}})
 	l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Serving: true, Epoch: 2, StuckMS: stuck}})
-	if got := l.m.outageMS(nil); got != stuck {
+	if got := l.m.outage.lengthMS(nil); got != stuck {
 		t.Errorf("the outage is %d ms", got)
 	}
 	l.now += 30 * time.Second // it was away, and no majority was left. It is heard again, but does not serve
 	l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleDown, Epoch: 2}})
-	if got := l.m.outageMS(nil); got < 30_000 || got == cluster.SilentUnknown {
+	if got := l.m.outage.lengthMS(nil); got < 30_000 || got == cluster.SilentUnknown {
 		t.Errorf("after its return the outage is %d ms", got)
 	}
 }
@@ -72,7 +72,7 @@ func TestOutageCountsEveryHang(t *testing.T) {
 			l.now += time.Second - time.Millisecond // a step of the harness takes the rest
 			l.receive(1, cluster.Envelope{Status: &s})
 		}
-		if got := l.m.outageMS(nil); got != c.want {
+		if got := l.m.outage.lengthMS(nil); got != c.want {
 			t.Errorf("%s: the outage is %d ms, want %d", name, got, c.want)
 		}
 	}
@@ -139,7 +139,7 @@ func TestPrimaryHeardBeforeItsElection(t *testing.T) {
 		l.receive(1, serves)
 		l.m.newEpoch()
 		l.receive(1, serves)
-		if known := l.m.outageMS(nil) != cluster.SilentUnknown; known != want {
+		if known := l.m.outage.lengthMS(nil) != cluster.SilentUnknown; known != want {
 			t.Errorf("in epoch 2, a status of epoch %d shows that the primary has served: %t", epoch, known)
 		}
 	}

@@ -202,7 +202,7 @@ func (l *Loop) reportPace() {
 
 // reportBackup signals that a base backup is ready for its next step. It never waits for the receiver.
 func (l *Loop) reportBackup() {
-	if now := l.m.backupStage(); now != l.backup {
+	if now := l.m.backups.stage(); now != l.backup {
 		l.backup = now
 		select {
 		case l.opt.BackupAdvanced <- struct{}{}:

@@ -9,8 +9,7 @@ package agent
 // looks at the whole state and does what is due. Most jobs do not care which event came last, so a lost message or a
 // failed task needs no handling of its own: a later step finds the same thing undone, and tries again.
 //
-// The replicated state divides time into epochs, each with one primary, and into phases, of which an election is one.
-// What a node knew in the last one may be wrong in the next, so this file also resets that.
+// What a node knew in one epoch or phase, such as an election, may be wrong in the next, so this file also resets that.
 
 import (
 	"time"
@@ -21,10 +20,10 @@ import (
 
 // Options are what a Machine knows about its node from the start.
 type Options struct {
-	Self    cluster.Incarnation // the identity of this volume, and its id in raft
+	Self    cluster.Incarnation // also its id in raft
 	Name    cluster.NodeName
 	Program cluster.Program
-	Boot    cluster.Boot   // this start of PID 1
+	Boot    cluster.Boot
 	Boots   []cluster.Boot // the last boot of this volume that is known to be registered, and all since, up to Boot
 	Port    int            // of Postgres, by its configuration; the machine corrects it by what tasks report
 	Trouble string         // a problem for the operator to fix, found before the start
@@ -60,21 +59,11 @@ type Options struct {
 
 // Machine is the state machine of one node. Every event goes through Step. It is not safe for concurrent use.
 type Machine struct {
-	opt      Options
-	now      time.Duration            // the time of the current or last step; it never goes back
+	core
 	out      []Action                 // what the current step has emitted so far
 	lastDone map[string]time.Duration // when each repeated action was last taken in this phase: see tryRepeat
 
-	// Raft and the replicated state.
-	st         *cluster.State      // nil until the formation has been applied; it is replaced, and never changed
-	applied    uint64              // raft's index of st
-	term       uint64              // raft's
-	raftLeader cluster.Incarnation // zero: none is known
-	epochAt    time.Duration       // when this node learnt of the epoch
-	phaseAt    time.Duration       // when this node learnt of the phase or election
-
 	// The latest reports of the shell.
-	pg              Facts // the last poll, corrected by what tasks and exits have shown since
 	gateways        OpenTransactions
 	tablespaces     TablespacesSeen
 	stale           cluster.StaleChecks // of the last StaleSeen
@@ -83,11 +72,9 @@ type Machine struct {
 	entrance        cluster.Problems    // of the last EntranceSeen
 	droppedLogLines uint64              // of the last LogSeen
 
-	// The state of each job. The package comment maps them to files.
+	// The state that Machine's own methods share. The package comment maps it to files.
 	node        nodeState
-	tasks       taskState
 	decision    nodeDecision
-	peers       peerSet
 	promise     promiseState
 	lease       primaryLease
 	voter       voterState
@@ -100,25 +87,29 @@ type Machine struct {
 	status      statusState
 	statusLog   statuslog.Tracker
 	maintenance maintenanceState
-	image       imageState
 	space       spaceState
 	readOnly    readOnlyState
 	slots       slotState
 	requests    requestState
-	membership  membershipState
 	handover    handover
 	stop        stopState
 	upgrade     upgradeState
-	backups     backupState
-	restart     restartState
-	schedule    scheduleState
-	keys        keysState
 	scrub       scrubState
 	repair      repairState
-	speed       speedWatch
-	ports       portWatch
 
-	interruptions interruptionState
+	// The jobs that own their state: see host.go.
+	backups       backupJob
+	schedule      scheduleJob
+	keys          keysJob
+	restart       restartJob
+	image         imageJob
+	membership    membershipJob
+	pause         pauseJob
+	recovery      recoverJob
+	speed         speedJob
+	ports         portJob
+	outage        outageJob
+	interruptions interruptionJob
 }
 
 // proposeInterval is how often a proposal is repeated until it has an effect.
@@ -128,11 +119,11 @@ const proposeInterval = 300 * time.Millisecond
 func New(opt Options) *Machine {
 	m := &Machine{
 		opt: opt, now: opt.Start, lastDone: map[string]time.Duration{},
-		tasks:      taskState{timeouts: map[TaskKind]int{}},
-		promise:    promiseState{durable: opt.Promise, inMemory: opt.Promise},
-		watchdog:   watchdogState{alive: opt.Watchdog},
-		membership: membershipState{mismatches: map[cluster.NodeName]cluster.Mismatch{}},
+		tasks:    taskState{timeouts: map[TaskKind]int{}},
+		promise:  promiseState{durable: opt.Promise, inMemory: opt.Promise},
+		watchdog: watchdogState{alive: opt.Watchdog},
 	}
+	m.connectJobs()
 	m.node.dataDirState = dataDirState{disk: cluster.DiskUnknown, floor: opt.Floor}
 	if opt.State != nil {
 		m.setState(opt.State)
@@ -154,7 +145,7 @@ func (m *Machine) Step(now time.Duration, e Event) []Action {
 
 	// These observe what the step has led to.
 	m.timeline.advance(m.now, m.outageStep())
-	m.trackInterruptions()
+	m.interruptions.track()
 	m.expireSlowness()
 	m.chooseBeat()
 
@@ -250,7 +241,7 @@ func (m *Machine) handle(e Event) {
 		m.restart.config = e.Status
 		m.status.expedite()
 	case WallClock:
-		m.onWallClock(e)
+		m.schedule.onWallClock(e)
 	case WatchdogChanged:
 		m.onWatchdogChanged(e)
 	case Requested:
@@ -264,29 +255,29 @@ func (m *Machine) handle(e Event) {
 // status comes at the end, so that it shows what the others have done.
 func (m *Machine) advance() {
 	if m.st == nil {
-		m.askToJoin()
+		m.membership.askToJoin()
 		return
 	}
 	m.maintainLease()
-	m.registerBoot()
-	m.pauseStep()
-	m.recoverStep()
-	m.membershipStep()
+	m.membership.registerBoot()
+	m.pause.step()
+	m.recovery.step()
+	m.membership.step()
 	m.upgradeStep()
 	m.checkRollbackCopy()
 	m.upgradeFinishStep()
-	m.scheduleStep()
-	m.keysStep()
-	m.restartRequestStep()
-	m.restartPrimaryStep()
+	m.schedule.step()
+	m.keys.step()
+	m.restart.requestStep()
+	m.restart.primaryStep()
 	m.cloneFullStandby()
 	m.repairStep()
-	m.speed.step(m)
-	m.ports.step(m)
+	m.speed.step()
+	m.ports.step()
 	m.trackReaders()
 	m.reconcileNode()
 	m.scrubStep()
-	m.backupStep()
+	m.backups.step()
 	m.decideReadOnly()
 	m.sendReport() // before the raft leader decides, because its own may be the last one that it needs
 	m.decideLeader()
@@ -307,9 +298,7 @@ func (m *Machine) setState(s *cluster.State) {
 	if isFirst || old.Epoch().Epoch != s.Epoch().Epoch {
 		m.newEpoch()
 	}
-	if restartHasAdvanced(old, s) {
-		m.restart.stepAt = m.now
-	}
+	m.restart.onNewState(old)
 	// The primary of a new cluster admits no clients until its data has a second copy. The time in which it has to serve
 	// or be replaced counts from then (PROTOCOL 5.1.f).
 	if !isFirst && old.NeedsCopy && !s.NeedsCopy {
@@ -328,14 +317,6 @@ func (m *Machine) setState(s *cluster.State) {
 	if primary := s.Member(s.Primary()); primary != nil {
 		m.peers.dropEvidence(primary.Inc, primary.Boot)
 	}
-}
-
-// restartHasAdvanced reports whether s shows a step of a rolling restart that old, which may be nil, did not.
-func restartHasAdvanced(old, s *cluster.State) bool {
-	if s.Restart == nil {
-		return false
-	}
-	return old == nil || old.Restart == nil || old.Restart.Step != s.Restart.Step
 }
 
 // newestConfig identifies the present set of voters, by the raft index at which it began.
@@ -368,6 +349,9 @@ func (m *Machine) newPhase() {
 func (m *Machine) newEpoch() {
 	m.epochAt = m.now
 	m.node.epochState = epochState{}
+	m.image.newEpoch()
+	m.speed.newEpoch()
+	m.ports.newEpoch()
 	// The first epoch begins without a promotion, so its primary needs no checkpoint to be the source of a clone.
 	m.node.hasCheckpoint = m.epoch() == 1 && m.st.Primary() == m.opt.Self && m.st.Member(m.opt.Self) != nil
 	m.node.upstream.newEpoch()
@@ -390,23 +374,6 @@ func (m *Machine) onRaftChanged(e RaftChanged) {
 	m.status.expedite()            // the new leader should hear from us at once
 	delete(m.lastDone, "register") // a proposal to the old one may be lost
 }
-
-// epoch is the present epoch, or zero without a state. During an election it is still the old one.
-func (m *Machine) epoch() cluster.Epoch {
-	if m.st == nil {
-		return 0
-	}
-	return m.st.Epoch().Epoch
-}
-
-// electing reports whether an election is open.
-func (m *Machine) electing() bool { return m.st.Phase == cluster.PhaseElecting }
-
-// isPrimary reports whether the state names this node as the primary, and no election is open. Postgres need not be
-// promoted yet, or even run: see serves.
-func (m *Machine) isPrimary() bool { return m.st.Primary() == m.opt.Self && !m.electing() }
-
-func (m *Machine) isRaftLeader() bool { return m.raftLeader == m.opt.Self }
 
 // emit adds an action to the result of the current step.
 func (m *Machine) emit(a Action) { m.out = append(m.out, a) }
@@ -435,27 +402,4 @@ func (m *Machine) tryRepeat(what string, every time.Duration) bool {
 	}
 	m.lastDone[what] = m.now
 	return true
-}
-
-// tryRepeatSince is like tryRepeat, for an interval that outlasts a change of phase. It keeps the time in last, which is
-// zero if the action never happened.
-func (m *Machine) tryRepeatSince(last *time.Duration, every time.Duration) bool {
-	if *last != 0 && m.now < *last+every {
-		return false
-	}
-	*last = m.now
-	return true
-}
-
-// timeCondition is a stopwatch for a condition, and returns how long that has held. It keeps the beginning in since, which
-// is zero while the condition does not hold.
-func (m *Machine) timeCondition(since *time.Duration, holds bool) time.Duration {
-	switch {
-	case !holds:
-		*since = 0
-		return 0
-	case *since == 0:
-		*since = m.now
-	}
-	return m.now - *since
 }

@@ -59,7 +59,7 @@ func (m *Machine) startHousekeeping() {
 	m.analyzeAfterUpgrade()
 	m.makeBallast()
 	m.reclaimWAL()
-	m.startImageCheck()
+	m.image.startIfDue()
 	m.probeCommits()
 }
 
@@ -171,7 +171,7 @@ func (m *Machine) onMaintenanceDone(t *runningTask, e Done) {
 	m.recordDiagnosis(t, r)
 	// The round has raised a subscription's synchronous_commit, which the last image check may have reported as too low.
 	if r.Raised && m.image.weakCommitSettings > 0 {
-		m.image.next = m.now
+		m.image.expedite()
 	}
 	m.slots.listedAt = t.began
 	if e.Err != nil {

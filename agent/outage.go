@@ -14,8 +14,15 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// outageClock tells when the primary stopped working for its clients.
-type outageClock struct {
+type outageHost interface {
+	primaryHasServed() bool
+}
+
+// outageJob tells when the primary stopped working for its clients.
+type outageJob struct {
+	*core
+	host outageHost
+
 	seenAt    time.Duration // when the primary was last known to serve
 	hungSince time.Duration // since when it has served no commit or no login; zero: it works
 }
@@ -23,40 +30,42 @@ type outageClock struct {
 // minHang keeps the ordinary waits of commits out of an outage.
 const minHang = time.Second
 
+// onAdmitted is called when this node begins to serve as the primary.
+func (j *outageJob) onAdmitted() { j.seenAt, j.hungSince = j.now, 0 }
+
 // observe takes a status in which the primary serves. A hang is measured by polls that take seconds, so the earliest
 // beginning is the best estimate.
-func (c *outageClock) observe(now time.Duration, s *cluster.Status) {
-	c.seenAt = now
+func (j *outageJob) observe(s *cluster.Status) {
+	j.seenAt = j.now
 	// StuckMS is how long commits have made no progress, and ShutMS how long no connection has been accepted.
 	hang := time.Duration(max(s.StuckMS, s.ShutMS)) * time.Millisecond
 	switch {
 	case hang >= minHang:
-		c.hungSince = min(cmp.Or(c.hungSince, now), now-hang)
+		j.hungSince = min(cmp.Or(j.hungSince, j.now), j.now-hang)
 	case s.LeaseLeftMS > 0: // without a lease the primary is suspended, and reports no hang although it does not work
-		c.hungSince = 0
+		j.hungSince = 0
 	}
 }
 
 // recordServiceEnd is called when a peer dies or reports that it does not serve, before that is recorded. If it is the
 // primary and its reports were on time, the outage begins now, and not with the last of them.
-func (m *Machine) recordServiceEnd(p *peer) {
-	wasServing := p.inc == m.st.Primary() && p.status != nil && p.status.Serving
-	// ownEvidence is set if this node has already seen the peer's container die.
+func (j *outageJob) recordServiceEnd(p *peer) {
+	wasServing := p.inc == j.st.Primary() && p.status != nil && p.status.Serving
 	knownDead := p.ownEvidence != nil
-	wasOnTime := m.now < m.leader.seenAt+leaderLate
+	wasOnTime := j.now < j.seenAt+leaderLate
 	if wasServing && !knownDead && wasOnTime {
-		m.leader.seenAt = m.now
+		j.seenAt = j.now
 	}
 }
 
-// outageMS is how long no primary has served, as far as the raft leader can tell when it opens an election. A primary
+// lengthMS is how long no primary has served, as far as the raft leader can tell when it opens an election. A primary
 // that has stepped down gives its own figure in down, which may be nil.
-func (m *Machine) outageMS(down *cluster.PgDown) int64 {
-	if !m.leader.hasServed { // this node has not seen the primary serve
+func (j *outageJob) lengthMS(down *cluster.PgDown) int64 {
+	if !j.host.primaryHasServed() {
 		return cluster.SilentUnknown
 	}
-	began := cmp.Or(m.leader.hungSince, m.leader.seenAt)
-	ms := (m.now - began).Milliseconds()
+	began := cmp.Or(j.hungSince, j.seenAt)
+	ms := (j.now - began).Milliseconds()
 	if down != nil {
 		ms = max(ms, down.ForMS)
 	}

@@ -18,28 +18,40 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// pauseStep proposes pending pause and resume requests, and answers them once they are in the replicated state.
-func (m *Machine) pauseStep() {
-	m.requests.pauses = slices.DeleteFunc(m.requests.pauses, m.advancePause)
+// pauseJob turns automatic failover off and on.
+type pauseJob struct {
+	*core
+	host effects
+
+	requests []*pendingRequest // they wait for raft
 }
 
-func (m *Machine) advancePause(r *pendingRequest) (answered bool) {
+func (j *pauseJob) handle(from cluster.Incarnation, r cluster.Request) {
+	j.requests = append(j.requests, &pendingRequest{Request: r, from: from, began: j.now})
+}
+
+// step proposes pending pause and resume requests, and answers them once they are in the replicated state.
+func (j *pauseJob) step() {
+	j.requests = slices.DeleteFunc(j.requests, j.advanceRequest)
+}
+
+func (j *pauseJob) advanceRequest(r *pendingRequest) (answered bool) {
 	pause := r.Op == cluster.OpPause
-	hasLeader := m.raftLeader != 0 // a node without one may be cut off, and not know of the last request
+	hasLeader := j.raftLeader != 0 // a node without one may be cut off, and not know of the last request
 	switch {
-	case hasLeader && m.st.Paused == pause:
+	case hasLeader && j.st.Paused == pause:
 		msg := "automatic failover is on"
 		if pause {
 			msg = "automatic failover is off until pgquorum resume"
 		}
-		m.answer(r.from, r.ID, done(msg))
+		j.host.answer(r.from, r.ID, done(msg))
 		return true
-	case m.now > r.began+requestTimeout:
-		m.answer(r.from, r.ID, unknown(msgUnconfirmed))
+	case j.now > r.began+requestTimeout:
+		j.host.answer(r.from, r.ID, unknown(msgUnconfirmed))
 		return true
-	case hasLeader && r.term != m.term:
-		r.term = m.term
-		m.emit(Propose{Command: cluster.Command{Pause: &cluster.Pause{Paused: pause}}})
+	case hasLeader && r.term != j.term:
+		r.term = j.term
+		j.host.emit(Propose{Command: cluster.Command{Pause: &cluster.Pause{Paused: pause}}})
 	}
 	return false
 }

@@ -48,9 +48,9 @@ func (s *peerSet) add(inc cluster.Incarnation, now time.Duration) *peer {
 
 // peer is what this node knows about another one. Most of it is forgotten when that node's PID 1 starts again.
 type peer struct {
-	inc       cluster.Incarnation // the identity of its volume
+	inc       cluster.Incarnation
 	name      cluster.NodeName
-	boot      cluster.Boot  // the run of its PID 1 that the last connection was with; zero: there was none
+	boot      cluster.Boot  // of the last connection; zero: there was none
 	host      string        // the address at which this node has reached it
 	level     int           // of its program
 	out       bool          // the connection that this node has dialled is up
@@ -79,24 +79,6 @@ func (s peerSet) dropEvidence(inc cluster.Incarnation, b cluster.Boot) {
 	if p := s.get(inc); p != nil && p.ownEvidence != nil && p.ownEvidence.Boot != b {
 		p.ownEvidence = nil
 	}
-}
-
-// present reports whether a peer is linked and has sent its status lately. p may be nil. If the answer is yes, neither
-// p nor p.status is.
-func (m *Machine) present(p *peer) bool {
-	if p == nil || !p.linked() {
-		return false
-	}
-	return p.status != nil && m.now-p.statusAt <= cluster.StatusFresh
-}
-
-// otherServes reports whether another node serves as the primary of this epoch, by its last status.
-func (m *Machine) otherServes() bool {
-	p := m.peers.get(m.st.Primary())
-	if p == nil || p.status == nil {
-		return false
-	}
-	return p.status.Serving && p.status.Epoch == m.epoch()
 }
 
 // onLinkUp records a new connection in one direction.
@@ -159,7 +141,7 @@ func (m *Machine) onLinkDown(e LinkDown) {
 // onPeerDied records evidence of a peer's death, and tells all other nodes. Any of them may be the next raft leader,
 // which needs it from every reachable voter.
 func (m *Machine) onPeerDied(p *peer, evidence cluster.Evidence) {
-	m.recordServiceEnd(p)
+	m.outage.recordServiceEnd(p)
 	p.ownEvidence, p.evidenceAt = &evidence, m.now
 	p.out, p.in = false, false
 	m.logInfo(m.statusLog.PeerDown(p.name, "'s container died")...)
@@ -280,7 +262,7 @@ func (m *Machine) dispatchMessage(p *peer, env cluster.Envelope) {
 func (m *Machine) onStatus(p *peer, s cluster.Status) {
 	// These come first, because they compare it with the previous one.
 	if !s.Serving {
-		m.recordServiceEnd(p)
+		m.outage.recordServiceEnd(p)
 	}
 	beginsToServe := s.Serving && p.status != nil && !p.status.Serving
 	if beginsToServe {
@@ -302,7 +284,7 @@ func (m *Machine) onStatus(p *peer, s cluster.Status) {
 // onPrimaryStatus records how far the primary has written, and that it serves.
 func (m *Machine) onPrimaryStatus(s *cluster.Status) {
 	if s.Serving {
-		m.leader.observe(m.now, s)
+		m.outage.observe(s)
 	}
 	if s.Epoch != m.epoch() {
 		return

@@ -69,7 +69,7 @@ func (m *Machine) onObserved(f Facts) {
 func (m *Machine) onPrimaryObserved() {
 	m.node.cancelled.update(m.pg, m.st.D.K, m.now)
 	m.recordStreams()
-	m.node.rounds.observe(m.now, &m.pg)
+	m.speed.rounds.observe(m.now, &m.pg)
 	// Consumers of logical slots wait for certain standbys. If one of those has come or gone, the next round of
 	// maintenance has to change that setting at once.
 	if !slices.Equal(m.settings().Awaited, m.slots.awaited) {
@@ -120,7 +120,7 @@ func (m *Machine) resetRunState() {
 	n := &m.node
 	m.pg = Facts{}
 	m.slots.synced = nil
-	m.image.next = 0        // the next run is compared with the image as soon as it may be
+	m.image.expedite()      // the next run is compared with the image as soon as it may be
 	n.runState = runState{} // the next run starts with its gate open
 	n.serving = false
 	n.deferredAttaches = nil

@@ -80,7 +80,7 @@ func (m *Machine) listProblems() (l cluster.Problems) {
 		l.Add("unfit_for_primary", cluster.SeverityError, n.replicationBlocker, "")
 	}
 	l = append(l, n.found...) // by the last round of maintenance
-	m.ports.addProblem(&l, m.opt.Port, &n.closedPrimary)
+	m.ports.addProblem(&l)
 	// That the gateways' clients do not get in comes after its possible causes. A former primary no longer knows
 	// whether they fail, so it leaves out the critical problems.
 	for _, p := range m.entrance {
@@ -90,8 +90,8 @@ func (m *Machine) listProblems() (l cluster.Problems) {
 	}
 
 	// The other jobs.
-	m.speed.addProblem(&l, &n.slowPrimary)
-	m.addBackupProblems(&l)
+	m.speed.addProblem(&l)
+	m.backups.addProblems(&l)
 	m.addModeProblem(&l)
 	if n.serving {
 		m.image.stale.addProblems(&l)

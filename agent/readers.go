@@ -28,7 +28,7 @@ type readerState struct {
 // trackReaders keeps readerState up to date. It is called after every event.
 func (m *Machine) trackReaders() {
 	r := &m.node.readers
-	m.timeCondition(&r.leavingSince, m.stop.begun || m.restartDue())
+	m.timeCondition(&r.leavingSince, m.stop.begun || m.restart.isDue())
 	if !m.pg.Running || m.isPrimary() || !m.following() {
 		return
 	}
@@ -56,9 +56,9 @@ func (m *Machine) standbyState() view.StandbyState {
 	if !isOpenStandby || othersAreSounder || m.image.indexCheck.MissesRows() {
 		return view.StandbyClosed
 	}
-	isAboutToStop := m.stop.begun || m.restartDue() || m.tasks.inForeground(TaskStop)
+	isAboutToStop := m.stop.begun || m.restart.isDue() || m.tasks.inForeground(TaskStop)
 	// A standby with a slow disk or network sheds its readers if the primary is not slow too.
-	if isAboutToStop || m.speed.shedsReaders(m) {
+	if isAboutToStop || m.speed.shedsReaders() {
 		return view.StandbyLeaving
 	}
 	return view.StandbyOpen

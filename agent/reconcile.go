@@ -2,9 +2,9 @@
 
 package agent
 
-// What a node does next to its own Postgres is decided by the node table, a list of rules in cluster/reconcile.go of
-// which the first that matches wins. This file asks that table after every event: it collects the facts (nodeView), and
-// turns the answer into a task or a message (applyNodeAction).
+// What a node does next to its own Postgres is decided by the node table (cluster/reconcile.go). This file asks that
+// table after every event: it collects the facts (nodeView), and turns the answer into a task or a message
+// (applyNodeAction).
 //
 // There is no plan of several steps. When a task ends, its result changes the facts, and the table then names the next
 // step. A decision that cannot be carried out yet is simply dropped, because the next event repeats it.
@@ -153,7 +153,7 @@ func (m *Machine) nodeView() *cluster.NodeView {
 		// Upgrades and rolling restarts.
 		Beside:         n.alternate.System,
 		UpgradeOrdered: n.upgrade != nil && n.upgraded == nil && n.notUpgraded == "",
-		RestartDue:     m.restartDue() && !m.awaitsReaders(),
+		RestartDue:     m.restart.isDue() && !m.awaitsReaders(),
 		StoppedInPlace: n.stoppedInPlace,
 	}
 }

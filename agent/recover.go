@@ -18,119 +18,148 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
 // splitBrainWarning warns of what a node cannot see: it may itself be the partitioned one.
 const splitBrainWarning = "First make sure that the others are off and stay off: " +
 	"if they are only unreachable, two databases would accept writes"
 
-// queueRecover keeps a request until this node knows which commits it has.
-func (m *Machine) queueRecover(from cluster.Incarnation, r cluster.Request) {
-	if m.requests.recovery != nil {
-		m.refuse(from, r, "another recover command is in progress")
-		return
-	}
-	m.requests.recovery = &pendingRequest{Request: r, from: from, began: m.now}
+type recoverHost interface {
+	effects
+	Status() cluster.Status
+	View() *view.View
+	removalReason() string
+	outdated() bool
+	holding() cluster.Holding
+	mayRollBack() bool
+	survivorData() survivorData
 }
 
-// recoverStep reads the end of WAL if it is unknown, and then carries out a pending recover request.
-func (m *Machine) recoverStep() {
-	r := m.requests.recovery
+// survivorData is what a recovery needs to know of this node's data directory.
+type survivorData struct {
+	system     cluster.SystemID
+	lineage    cluster.History
+	knowsEnd   bool             // of its WAL
+	primaryEnd cluster.Position // how far the last primary is known to have written
+}
+
+// recoverJob founds a new cluster from this node's data.
+type recoverJob struct {
+	*core
+	host recoverHost
+
+	request *pendingRequest // waits until this node knows its end of WAL; nil: none
+}
+
+// handle keeps a request until this node knows which commits it has.
+func (j *recoverJob) handle(from cluster.Incarnation, r cluster.Request) {
+	if j.request != nil {
+		j.host.refuse(from, r, "another recover command is in progress")
+		return
+	}
+	j.request = &pendingRequest{Request: r, from: from, began: j.now}
+}
+
+// step reads the end of WAL if it is unknown, and then carries out a pending recover request.
+func (j *recoverJob) step() {
+	r := j.request
 	if r == nil {
 		return
 	}
-	self := m.Status()
+	self := j.host.Status()
 	// Known means that the end of WAL has been read. Discontinued WAL was reset or has lost its end.
-	knowsItsData := self.Known || self.Holds == cluster.HoldsDiscontinued || m.otherDataToRecover() != ""
+	knowsItsData := self.Known || self.Holds == cluster.HoldsDiscontinued || j.otherDataToRecover() != ""
 	switch {
-	case knowsItsData || m.now > r.began+requestTimeout:
-		m.requests.recovery = nil
-		m.handleRecover(r.from, r.Request, &self)
-	case m.tasks.foreground == nil && !m.pg.Running:
-		m.runTask(Task{Kind: TaskInspect, Limit: 10 * time.Second})
-	case m.outdated(): // it has missed the election that replaced the data, which would have read the end of its WAL
-		m.runTask(Task{Kind: TaskStop, Limit: 30 * time.Second})
+	case knowsItsData || j.now > r.began+requestTimeout:
+		j.request = nil
+		j.carryOut(r.from, r.Request, &self)
+	case j.tasks.foreground == nil && !j.pg.Running:
+		j.host.runTask(Task{Kind: TaskInspect, Limit: 10 * time.Second})
+	case j.host.outdated(): // it has missed the election that replaced the data, which would have read the end of its WAL
+		j.host.runTask(Task{Kind: TaskStop, Limit: 30 * time.Second})
 	}
 }
 
-// handleRecover starts a new cluster with this node alone. Without the old cluster's id it only reports what would be
+// carryOut starts a new cluster with this node alone. Without the old cluster's id it only reports what would be
 // lost. self is this node's status, which it changes.
-func (m *Machine) handleRecover(from cluster.Incarnation, r cluster.Request, self *cluster.Status) {
+func (j *recoverJob) carryOut(from cluster.Incarnation, r cluster.Request, self *cluster.Status) {
 	// Other data than the cluster's present one, or WAL that was reset or has lost its end, is a last resort. It counts
 	// as the lowest position, so that any reachable node with sound data is the better choice.
-	otherData := m.otherDataToRecover()
+	otherData := j.otherDataToRecover()
 	if otherData != "" {
 		self.Eligible = true
 	}
 	if otherData != "" || self.Holds == cluster.HoldsDiscontinued {
 		self.Known, self.Position = true, cluster.Position{}
 	}
-	why := m.whyNotRecover(self)
+	why := j.whyNot(self)
 	switch {
-	case from != m.opt.Self:
-		m.refuse(from, r, "run this command on the node that is to continue alone")
+	case from != j.opt.Self:
+		j.host.refuse(from, r, "run this command on the node that is to continue alone")
 	case why != "":
-		m.refuse(from, r, why)
+		j.host.refuse(from, r, why)
 	case r.Old == "":
-		text := cluster.BackupsFirst + ". " + m.describeRecoveryLoss(self.Position, otherData) + ". " +
-			splitBrainWarning + ". Nothing was done yet. To do it: pgquorum recover " + m.st.ClusterID
-		m.answer(from, r.ID, toConfirm(done(text)))
-	case r.Old != m.st.ClusterID:
-		m.refuse(from, r, "the id of this cluster is "+m.st.ClusterID+", not "+r.Old)
+		text := cluster.BackupsFirst + ". " + j.describeLoss(self.Position, otherData) + ". " +
+			splitBrainWarning + ". Nothing was done yet. To do it: pgquorum recover " + j.st.ClusterID
+		j.host.answer(from, r.ID, toConfirm(done(text)))
+	case r.Old != j.st.ClusterID:
+		j.host.refuse(from, r, "the id of this cluster is "+j.st.ClusterID+", not "+r.Old)
 	default:
-		answer := done(string(m.opt.Name) + " continues alone. Its container exits now; " +
+		answer := done(string(j.opt.Name) + " continues alone. Its container exits now; " +
 			"start it again unless a restart policy does")
 		answer.ID = r.ID
-		m.emit(Recover{State: m.recoveredState(otherData), Response: answer})
+		j.host.emit(Recover{State: j.recoveredState(otherData), Response: answer})
 	}
 }
 
 // recoveredState is the first state of the new cluster. It has an open election, which only this node can win.
-func (m *Machine) recoveredState(otherData cluster.Cause) *cluster.State {
+func (j *recoverJob) recoveredState(otherData cluster.Cause) *cluster.State {
 	// The machine draws no random numbers, but the id of the boot is one.
-	hash := sha256.Sum256(fmt.Append(nil, m.st.ClusterID, m.opt.Self, m.opt.Boot))
+	hash := sha256.Sum256(fmt.Append(nil, j.st.ClusterID, j.opt.Self, j.opt.Boot))
 	id := hex.EncodeToString(hash[:16])
 	if otherData == cluster.CauseRecovery {
-		return m.st.RecoverSuperseded(m.opt.Self, id, m.node.system, m.node.lineage)
+		data := j.host.survivorData()
+		return j.st.RecoverSuperseded(j.opt.Self, id, data.system, data.lineage)
 	}
-	st := m.st.Recover(m.opt.Self, id)
+	st := j.st.Recover(j.opt.Self, id)
 	if otherData != "" {
-		st.Election.Cause, st.Election.Target = otherData, m.opt.Self
+		st.Election.Cause, st.Election.Target = otherData, j.opt.Self
 	}
 	return st
 }
 
 // otherDataToRecover is for a node that lacks the cluster's present data, but has other data from an upgrade or a
 // restore. It returns the cause of the election in which that data can win, or else "" (PROTOCOL 20.10, 20.14).
-func (m *Machine) otherDataToRecover() cluster.Cause {
-	holds := m.holding()
-	mayBePrimary := !m.opt.Learner && m.opt.Priority > 0
+func (j *recoverJob) otherDataToRecover() cluster.Cause {
+	holds := j.host.holding()
+	mayBePrimary := !j.opt.Learner && j.opt.Priority > 0
 	switch {
-	case holds != "" && m.mayRollBack(): // the copy that it keeps for --undo
-		return m.st.WayBack.UndoCause()
+	case holds != "" && j.host.mayRollBack(): // the copy that it keeps for --undo
+		return j.st.WayBack.UndoCause()
 	case holds == cluster.HoldsUpgraded: // the result of a pg_upgrade with which no epoch has begun
 		return cluster.CauseUpgrade
-	case holds == cluster.HoldsSuperseded && m.node.knowsEnd() && mayBePrimary: // data that no clone has replaced yet
+	case holds == cluster.HoldsSuperseded && j.host.survivorData().knowsEnd && mayBePrimary: // data that no clone has replaced yet
 		return cluster.CauseRecovery
 	}
 	return ""
 }
 
-// whyNotRecover returns why this node may not start a new cluster alone, or "".
-func (m *Machine) whyNotRecover(self *cluster.Status) string {
-	name := string(m.opt.Name)
-	member := m.st.Member(m.opt.Self)
-	v := m.View()
+// whyNot returns why this node may not start a new cluster alone, or "".
+func (j *recoverJob) whyNot(self *cluster.Status) string {
+	name := string(j.opt.Name)
+	member := j.st.Member(j.opt.Self)
+	v := j.host.View()
 	mismatch := v.MismatchAdvice()
 	switch {
-	case m.removalReason() != "":
-		return m.removalReason()
+	case j.host.removalReason() != "":
+		return j.host.removalReason()
 	case mismatch != "": // other nodes answer, and only refuse to link
 		return mismatch
-	case m.st.HasMajority(v.Reachable()):
+	case j.st.HasMajority(v.Reachable()):
 		return "a majority of the nodes is reachable: " +
 			cmp.Or(v.OtherDataAdvice(), "see pgquorum status, and pgquorum failover")
-	case m.st.Phase == cluster.PhaseBlank:
+	case j.st.Phase == cluster.PhaseBlank:
 		return "this cluster has no data yet"
 	case member == nil || member.Quarantined:
 		return name + " is not a member of the cluster any more"
@@ -139,8 +168,8 @@ func (m *Machine) whyNotRecover(self *cluster.Status) string {
 	case !self.Known:
 		return name + " does not know yet which commits it has: if this persists, restart its container"
 	}
-	for _, p := range m.peers {
-		if why := m.whyPeerMayBeBetter(p, self.Position); why != "" {
+	for _, p := range j.peers {
+		if why := j.whyPeerMayBeBetter(p, self.Position); why != "" {
 			return why
 		}
 	}
@@ -148,16 +177,16 @@ func (m *Machine) whyNotRecover(self *cluster.Status) string {
 }
 
 // whyPeerMayBeBetter returns why p may be a better survivor than this node, whose WAL ends at end, or "".
-func (m *Machine) whyPeerMayBeBetter(p *peer, end cluster.Position) string {
-	mb := m.st.Member(p.inc)
+func (j *recoverJob) whyPeerMayBeBetter(p *peer, end cluster.Position) string {
+	mb := j.st.Member(p.inc)
 	canContinueAlone := mb != nil && !mb.Witness && !mb.Learner
 	if !canContinueAlone || !p.linked() {
 		return ""
 	}
 	switch {
-	case m.present(p) && p.status.Holds == cluster.HoldsSuperseded: // it has no commit of the present data
-	case m.present(p) && p.status.Holds == cluster.HoldsDiscontinued: // its position proves no commit
-	case !m.present(p) || !p.status.Known:
+	case j.present(p) && p.status.Holds == cluster.HoldsSuperseded: // it has no commit of the present data
+	case j.present(p) && p.status.Holds == cluster.HoldsDiscontinued: // its position proves no commit
+	case !j.present(p) || !p.status.Known:
 		return string(mb.Name) + " is reachable too, and does not report which commits it has"
 	case p.status.Position.Compare(end) > 0:
 		return string(mb.Name) + " is reachable too, and has newer commits: run the command there"
@@ -165,36 +194,36 @@ func (m *Machine) whyPeerMayBeBetter(p *peer, end cluster.Position) string {
 	return ""
 }
 
-// describeRecoveryLoss describes what a recovery loses.
-func (m *Machine) describeRecoveryLoss(end cluster.Position, otherData cluster.Cause) string {
+// describeLoss describes what a recovery loses.
+func (j *recoverJob) describeLoss(end cluster.Position, otherData cluster.Cause) string {
 	var data string
 	switch {
 	case otherData.Undoes():
-		data = "the data from before the " + string(m.st.WayBack.Op()) + ": everything written since is lost"
+		data = "the data from before the " + string(j.st.WayBack.Op()) + ": everything written since is lost"
 	case otherData == cluster.CauseUpgrade:
 		data = "the data that it has upgraded: only commits made on other nodes since then are lost"
 	case otherData == cluster.CauseRecovery:
 		data = "the data that it had before the last upgrade, restore or --undo: everything written since is lost"
-	case m.holding() == cluster.HoldsDiscontinued:
+	case j.host.holding() == cluster.HoldsDiscontinued:
 		data = "data whose WAL was reset or has lost its end: it may lack any commit, and its tables may be damaged"
 	default:
-		return m.describeLostCommits(end)
+		return j.describeLostCommits(end)
 	}
 	return fmt.Sprintf("%s would continue alone, as a new cluster, with %s. "+
-		"The volumes of the others can never be used with it again", m.opt.Name, data)
+		"The volumes of the others can never be used with it again", j.opt.Name, data)
 }
 
 // describeLostCommits describes the loss of a survivor that has the cluster's present data, with WAL up to end.
-func (m *Machine) describeLostCommits(end cluster.Position) string {
+func (j *recoverJob) describeLostCommits(end cluster.Position) string {
 	var text strings.Builder
 	fmt.Fprintf(&text, "%s would continue alone, as a new cluster, with the commits that it has, up to %s",
-		m.opt.Name, end.LSN)
-	if n := cluster.LostBytes([]cluster.Report{{PrimaryEnd: m.node.primaryEnd}}, end); n > 0 {
+		j.opt.Name, end.LSN)
+	if n := cluster.LostBytes([]cluster.Report{{PrimaryEnd: j.host.survivorData().primaryEnd}}, end); n > 0 {
 		fmt.Fprintf(&text, ", which is at least %s of WAL less than the last primary had", cluster.ApproxSize(n))
 	}
-	for _, p := range m.peers {
-		mb := m.st.Member(p.inc)
-		if mb == nil || !mb.Learner || !m.present(p) {
+	for _, p := range j.peers {
+		mb := j.st.Member(p.inc)
+		if mb == nil || !mb.Learner || !j.present(p) {
 			continue
 		}
 		if !p.status.Known || p.status.Position.Compare(end) > 0 {
@@ -203,8 +232,8 @@ func (m *Machine) describeLostCommits(end cluster.Position) string {
 		}
 	}
 	var others []string
-	for _, mb := range m.st.Members {
-		if mb.Inc != m.opt.Self {
+	for _, mb := range j.st.Members {
+		if mb.Inc != j.opt.Self {
 			others = append(others, string(mb.Name))
 		}
 	}

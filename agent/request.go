@@ -29,8 +29,6 @@ const (
 // requestState is the operators' requests that wait for an answer, unless their job keeps them in its own state.
 type requestState struct {
 	forwarded []forwardedRequest // wait for another node
-	pauses    []*pendingRequest  // pause and resume; they wait for raft
-	recovery  *pendingRequest    // waits until this node knows its end of WAL
 }
 
 // pendingRequest is an operator's request that has not been answered yet.
@@ -55,7 +53,7 @@ func (m *Machine) handleRequest(from cluster.Incarnation, r cluster.Request) {
 	}
 	// At is the time for which a switchover is scheduled.
 	if r.Op == cluster.OpSwitchover && (r.At != 0 || r.Cancel) {
-		m.handleSchedule(from, r)
+		m.schedule.handle(from, r)
 		return
 	}
 	// The repair of damaged data may just have begun the very clone or switchover that is requested.
@@ -66,25 +64,25 @@ func (m *Machine) handleRequest(from cluster.Incarnation, r cluster.Request) {
 	case cluster.OpVerify:
 		m.handleVerify(from, r)
 	case cluster.OpRestart:
-		m.handleRestart(from, r)
+		m.restart.handle(from, r)
 	case cluster.OpReinit:
 		m.handleReinit(from, r)
 	case cluster.OpRotateKeys:
-		m.handleRotateKeys(from, r)
+		m.keys.handle(from, r)
 	case cluster.OpSwitchover:
 		m.handleSwitchover(from, r)
 	case cluster.OpPause, cluster.OpResume:
-		m.requests.pauses = append(m.requests.pauses, &pendingRequest{Request: r, from: from, began: m.now})
+		m.pause.handle(from, r)
 	case cluster.OpAdd, cluster.OpRemove:
-		m.handleMemberChange(from, r)
+		m.membership.handle(from, r)
 	case cluster.OpFailover:
 		m.handleFailover(from, r)
 	case cluster.OpRecover:
-		m.queueRecover(from, r)
+		m.recovery.handle(from, r)
 	case cluster.OpBackup:
-		m.handleBackup(from, r)
+		m.backups.handle(from, r)
 	case cluster.OpReindex:
-		m.handleReindex(from, r)
+		m.image.handleReindex(from, r)
 	case cluster.OpMakeRoom:
 		m.handleMakeRoom(from, r)
 	case cluster.OpTransaction:
@@ -123,7 +121,7 @@ func (m *Machine) answer(to cluster.Incarnation, id uint64, r cluster.Response) 
 	r.ID = id
 	switch to {
 	case nobody: // a scheduled switchover
-		m.onScheduledAnswer(r)
+		m.schedule.onAnswer(r)
 	case m.opt.Self:
 		m.emit(Answer{Response: r})
 	default:

@@ -235,7 +235,7 @@ func TestRequestAnswers(t *testing.T) {
 		"the target is lost": {
 			onPrimary: true, before: situations{withImages(18)}, request: upgrade, want: "no standby can take over",
 			after: situations{
-				func(l *harness) { l.m.node.imageChecked = true },
+				func(l *harness) { l.m.image.checkedAsPrimary = true },
 				withNewDirectory, withAnswer(done("")), withAnswer(done("")), withoutNode(2), withoutNode(3), withNewDirectory,
 			},
 		},

@@ -109,7 +109,7 @@ func TestRestartKeepsNewFailoverSlot(t *testing.T) {
 		l.receive(2, cluster.Envelope{Status: &cluster.Status{Epoch: 2, Eligible: true, Synced: synced}})
 		l.m.restart.stepAt = l.now
 		l.m.st.Restart = &cluster.RollingRestart{}
-		if inPlace := l.m.mustRestartInPlace(2); inPlace != (len(synced) == 0) {
+		if inPlace := l.m.restart.mustRestartInPlace(2); inPlace != (len(synced) == 0) {
 			t.Errorf("the target has %v, and the primary restarts in place: %t", synced, inPlace)
 		}
 	}

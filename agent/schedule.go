@@ -21,8 +21,18 @@ const scheduleRetry = 10 * time.Second
 // nobody is the sender of a request that no operator waits for.
 const nobody cluster.Incarnation = 0
 
-// scheduleState belongs to switchovers that are requested for later.
-type scheduleState struct {
+type scheduleHost interface {
+	effects
+	serves() bool
+	stopsOrHandsOver() bool
+	switchoverOnPrimary(from cluster.Incarnation, r cluster.Request)
+}
+
+// scheduleJob takes the requests for a later switchover, and begins that when it is due.
+type scheduleJob struct {
+	*core
+	host scheduleHost
+
 	requests []*scheduleRequest
 	refusal  string // on the primary: why the last attempt at the scheduled switchover failed
 }
@@ -33,61 +43,61 @@ type scheduleRequest struct {
 	command cluster.Schedule
 }
 
-// handleSchedule schedules a switchover, or cancels the scheduled one.
-func (m *Machine) handleSchedule(from cluster.Incarnation, r cluster.Request) {
-	if why := m.whyNotSchedule(r); why != "" {
-		m.refuse(from, r, why)
+// handle schedules a switchover, or cancels the scheduled one.
+func (j *scheduleJob) handle(from cluster.Incarnation, r cluster.Request) {
+	if why := j.whyNot(r); why != "" {
+		j.host.refuse(from, r, why)
 		return
 	}
 	// Was names the scheduled switchover that this command replaces, so that a concurrent change is noticed.
-	command := cluster.Schedule{Was: m.st.ScheduledID()}
+	command := cluster.Schedule{Was: j.st.ScheduledID()}
 	if r.Cancel {
 		command.Outcome = "an operator cancelled it"
 	} else {
 		command.Next = &cluster.ScheduledSwitchover{
-			ID: r.ID, At: r.At, From: m.st.Primary(), Target: r.Target, MayLoseSlots: r.MayLoseSlots,
+			ID: r.ID, At: r.At, From: j.st.Primary(), Target: r.Target, MayLoseSlots: r.MayLoseSlots,
 		}
 	}
-	pending := pendingRequest{Request: r, from: from, began: m.now}
-	m.schedule.requests = append(m.schedule.requests, &scheduleRequest{pending, command})
+	pending := pendingRequest{Request: r, from: from, began: j.now}
+	j.requests = append(j.requests, &scheduleRequest{pending, command})
 }
 
-// whyNotSchedule returns why a request is refused, or "". Whether the target is healthy matters only when it is due.
-func (m *Machine) whyNotSchedule(r cluster.Request) string {
-	mb := m.st.MemberNamed(r.Target)
+// whyNot returns why a request is refused, or "". Whether the target is healthy matters only when it is due.
+func (j *scheduleJob) whyNot(r cluster.Request) string {
+	mb := j.st.MemberNamed(r.Target)
 	canBePrimary := mb != nil && !mb.Witness && !mb.Learner
 	switch {
-	case m.st.Level < cluster.LevelConfig:
+	case j.st.Level < cluster.LevelConfig:
 		return msgUpdateFirst
-	case r.Cancel && m.st.Scheduled == nil:
+	case r.Cancel && j.st.Scheduled == nil:
 		return "no switchover is scheduled"
 	case r.Cancel:
 		return ""
 	case r.Target != "" && !canBePrimary:
 		return string(r.Target) + " is not a member of this cluster that can be the primary"
-	case mb != nil && mb.Inc == m.st.Primary():
+	case mb != nil && mb.Inc == j.st.Primary():
 		return string(r.Target) + " is the primary already"
-	case m.st.Phase != cluster.PhasePromoted:
+	case j.st.Phase != cluster.PhasePromoted:
 		return msgNoPrimary
 	}
 	return ""
 }
 
-// scheduleStep proposes the pending requests, and answers them.
-func (m *Machine) scheduleStep() {
-	m.schedule.requests = slices.DeleteFunc(m.schedule.requests, func(r *scheduleRequest) bool {
-		answer := m.advanceScheduleRequest(r)
+// step proposes the pending requests, and answers them.
+func (j *scheduleJob) step() {
+	j.requests = slices.DeleteFunc(j.requests, func(r *scheduleRequest) bool {
+		answer := j.advanceRequest(r)
 		if answer != nil {
-			m.answer(r.from, r.ID, *answer)
+			j.host.answer(r.from, r.ID, *answer)
 		}
 		return answer != nil
 	})
 }
 
-// advanceScheduleRequest returns the answer to a request, or nil if there is none yet. It proposes the command only
+// advanceRequest returns the answer to a request, or nil if there is none yet. It proposes the command only
 // once to each raft leader, because a late duplicate could bring back a switchover that has been cancelled since.
-func (m *Machine) advanceScheduleRequest(r *scheduleRequest) *cluster.Response {
-	scheduled, wanted := m.st.ScheduledID(), r.command.Next
+func (j *scheduleJob) advanceRequest(r *scheduleRequest) *cluster.Response {
+	scheduled, wanted := j.st.ScheduledID(), r.command.Next
 	switch {
 	case wanted == nil && scheduled == 0:
 		return new(done("the scheduled switchover is cancelled"))
@@ -95,51 +105,51 @@ func (m *Machine) advanceScheduleRequest(r *scheduleRequest) *cluster.Response {
 		return new(done("the switchover is scheduled for " + wanted.Time() + "; pgquorum switchover --cancel cancels it"))
 	case scheduled != r.command.Was:
 		return new(refused("the scheduled switchover was changed meanwhile"))
-	case m.now > r.began+requestTimeout:
+	case j.now > r.began+requestTimeout:
 		return new(unknown(msgUnconfirmed))
-	case m.raftLeader != 0 && r.term != m.term:
-		r.term = m.term
-		m.emit(Propose{Command: cluster.Command{Schedule: &r.command}})
+	case j.raftLeader != 0 && r.term != j.term:
+		r.term = j.term
+		j.host.emit(Propose{Command: cluster.Command{Schedule: &r.command}})
 	}
 	return nil
 }
 
 // onWallClock lets the primary begin the scheduled switchover, or drop it.
-func (m *Machine) onWallClock(e WallClock) {
-	if m.st == nil || !m.serves() {
+func (j *scheduleJob) onWallClock(e WallClock) {
+	if j.st == nil || !j.host.serves() {
 		return
 	}
-	if m.stop.begun || m.handover.active() {
+	if j.host.stopsOrHandsOver() {
 		return
 	}
-	isTime, whyObsolete := m.st.ScheduledDue(e.UnixMS)
+	isTime, whyObsolete := j.st.ScheduledDue(e.UnixMS)
 	if whyObsolete != "" {
-		m.dropScheduled(whyObsolete)
+		j.drop(whyObsolete)
 		return
 	}
 	if !isTime {
-		m.schedule.refusal = ""
+		j.refusal = ""
 		return
 	}
-	if m.tryRepeat("scheduled", scheduleRetry) {
-		s := m.st.Scheduled
+	if j.host.tryRepeat("scheduled", scheduleRetry) {
+		s := j.st.Scheduled
 		r := cluster.Request{Op: cluster.OpSwitchover, Target: s.Target, MayLoseSlots: s.MayLoseSlots, At: s.At}
-		m.switchoverOnPrimary(nobody, r)
+		j.host.switchoverOnPrimary(nobody, r)
 	}
 }
 
-// dropScheduled takes the scheduled switchover out of the replicated state. The history records why.
-func (m *Machine) dropScheduled(why string) {
-	if m.st.Scheduled.From == m.opt.Self && m.schedule.refusal != "" {
-		why += ": " + m.schedule.refusal
+// drop takes the scheduled switchover out of the replicated state. The history records why.
+func (j *scheduleJob) drop(why string) {
+	if j.st.Scheduled.From == j.opt.Self && j.refusal != "" {
+		why += ": " + j.refusal
 	}
-	m.propose("unschedule", cluster.Command{Schedule: &cluster.Schedule{Was: m.st.ScheduledID(), Outcome: why}})
+	j.host.propose("unschedule", cluster.Command{Schedule: &cluster.Schedule{Was: j.st.ScheduledID(), Outcome: why}})
 }
 
-// onScheduledAnswer takes the answer to a scheduled switchover.
-func (m *Machine) onScheduledAnswer(r cluster.Response) {
+// onAnswer takes the answer to a scheduled switchover.
+func (j *scheduleJob) onAnswer(r cluster.Response) {
 	if !r.OK {
-		m.schedule.refusal = r.Msg
-		m.log(true, "the scheduled switchover failed", "", cmp.Or(r.Msg, "no reason is known"))
+		j.refusal = r.Msg
+		j.host.log(true, "the scheduled switchover failed", "", cmp.Or(r.Msg, "no reason is known"))
 	}
 }

@@ -89,7 +89,7 @@ func (m *Machine) startTask(t Task) {
 	t.Limit = m.taskLimit(t)
 	if t.Kind == TaskStartStandby || t.Kind == TaskStartPrimary {
 		// Any start of Postgres counts as this node's turn in a rolling restart.
-		m.restart.recordStart(m.applied)
+		m.restart.recordStart()
 	}
 	r := &runningTask{Task: t, began: m.now}
 	if t.Kind.isBackground() {
@@ -118,7 +118,7 @@ func (m *Machine) onProgress(e Progress) {
 		return
 	}
 	if t := m.tasks.findBackground(e.ID, TaskCheckImage); t != nil {
-		m.image.recordProgress(t, e.Note, m.now)
+		m.image.recordProgress(t, e.Note)
 		return
 	}
 	m.tasks.note = e.Note
@@ -305,17 +305,17 @@ func (m *Machine) onBackgroundDone(t *runningTask, e Done) {
 	case TaskCloseGate, TaskOpenGate:
 		m.onGateDone(t, e)
 	case TaskCheckImage:
-		m.onImageChecked(t, e)
+		m.image.onTaskDone(t, e)
 	case TaskProbeCommits:
 		m.onCommitsProbed(t, e)
 	case TaskMarkWAL:
 		m.node.continuity.onMarked(t, e)
 	case TaskMeasure:
-		m.speed.onMeasured(m, e)
+		m.speed.onMeasured(e)
 	case TaskAnalyze:
 		m.onAnalyzed(t, e)
 	case TaskKeys:
-		m.onKeysDone(t, e)
+		m.keys.onTaskDone(t, e)
 	case TaskXactStatus:
 		m.onXactStatusDone(t, e)
 	case TaskSetReadOnly:

@@ -11,7 +11,6 @@ package agent
 
 import (
 	"cmp"
-	"slices"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -138,11 +137,6 @@ func (m *Machine) mayScrub() bool {
 	inFailover := m.electing() || m.yields() || m.suspended()
 	busy := m.tasks.foreground != nil || m.stop.begun
 	return inUse && !inFailover && !busy
-}
-
-// anyMember reports whether a peer that is a member satisfies is. That is also called for peers without a status.
-func (m *Machine) anyMember(is func(*peer) bool) bool {
-	return slices.ContainsFunc(m.peers, func(p *peer) bool { return is(p) && m.st.Member(p.inc) != nil })
 }
 
 // anyMemberIsDamaged reports whether the last status of another member, however old, shows damage.

@@ -55,7 +55,7 @@ func (m *Machine) slotTargets() []cluster.SlotTarget {
 		}
 	}
 	if m.opt.Archive {
-		list = append(list, cluster.SlotTarget{Archive: true, End: m.archivedUpTo()})
+		list = append(list, cluster.SlotTarget{Archive: true, End: m.backups.archivedUpTo()})
 	}
 	return list
 }

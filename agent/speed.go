@@ -27,15 +27,34 @@ const (
 	sampleLife   = 2 * calmRoundInterval // after the last round
 )
 
-// speedWatch measures this node in the primary's rounds, and compares it with its peers.
-type speedWatch struct {
+type speedHost interface {
+	effects
+	serves() bool
+	admitsClients() bool
+	Status() cluster.Status
+	remedyMustWait() bool
+	cheapestSuccessor(kind handoverKind, fits func(*peer) bool) (cluster.Incarnation, losses)
+	beginHandover(o handoverOrder)
+}
+
+// speedJob measures this node in the primary's rounds, and compares it with its peers.
+type speedJob struct {
+	*core
+	host speedHost
+
 	round   cluster.SpeedRound   // the last one that this node has joined; zero: none lately
 	beganAt time.Duration        // when it joined
 	sample  *cluster.SpeedSample // of that round or, while this node still measures, of the one before
 	judged  bool                 // that round has been counted in the verdicts
 
 	disk, network verdict
+
+	// Of the primary, for one epoch.
+	rounds  speedRounds
+	primary slowPrimary
 }
+
+func (j *speedJob) newEpoch() { j.rounds, j.primary = speedRounds{}, slowPrimary{} }
 
 // verdict is what successive rounds say about a disk or a network. The zero value suspects nothing.
 type verdict struct {
@@ -78,149 +97,149 @@ func (v *verdict) expire(now time.Duration) {
 	}
 }
 
-func (w *speedWatch) slow() bool { return w.disk.slow || w.network.slow }
+func (j *speedJob) slow() bool { return j.disk.slow || j.network.slow }
 
 // step judges a round when it is complete or over, and joins the next one.
-func (w *speedWatch) step(m *Machine) {
-	wasSlow := w.slow()
-	w.disk.expire(m.now)
-	w.network.expire(m.now)
+func (j *speedJob) step() {
+	wasSlow := j.slow()
+	j.disk.expire(j.now)
+	j.network.expire(j.now)
 
-	next := w.ordered(m)
-	hasNextBegun := next.ID != 0 && next != w.round
-	w.judgeIfOver(m, hasNextBegun)
-	canMeasure := !m.opt.Witness && !m.tasks.inBackground(TaskMeasure)
-	haveRoundsEnded := next.ID == 0 && m.now > w.beganAt+sampleLife
+	next := j.ordered()
+	hasNextBegun := next.ID != 0 && next != j.round
+	j.judgeIfOver(hasNextBegun)
+	canMeasure := !j.opt.Witness && !j.tasks.inBackground(TaskMeasure)
+	haveRoundsEnded := next.ID == 0 && j.now > j.beganAt+sampleLife
 	switch {
 	case hasNextBegun && canMeasure:
-		w.begin(m, next)
+		j.begin(next)
 	case haveRoundsEnded:
-		w.round, w.sample = cluster.SpeedRound{}, nil
+		j.round, j.sample = cluster.SpeedRound{}, nil
 	}
 
 	switch {
-	case w.slow() && !wasSlow:
-		m.log(true, "this node is slow", "", w.worst().evidence.Figures)
-	case !w.slow() && wasSlow:
-		m.logInfo("this node no longer counts as slow")
+	case j.slow() && !wasSlow:
+		j.host.log(true, "this node is slow", "", j.worst().evidence.Figures)
+	case !j.slow() && wasSlow:
+		j.host.logInfo("this node no longer counts as slow")
 	}
 }
 
 // ordered is the round that the primary asks for, or zero. On the primary it begins a round that is due.
-func (w *speedWatch) ordered(m *Machine) cluster.SpeedRound {
-	if m.isPrimary() {
-		return m.node.rounds.advance(m)
+func (j *speedJob) ordered() cluster.SpeedRound {
+	if j.isPrimary() {
+		return j.advanceRound()
 	}
-	primary := m.peers.get(m.st.Primary())
-	if !m.present(primary) {
+	primary := j.peers.get(j.st.Primary())
+	if !j.present(primary) {
 		return cluster.SpeedRound{}
 	}
 	return primary.status.Speed.Round
 }
 
 // begin joins a round, and starts to measure.
-func (w *speedWatch) begin(m *Machine, r cluster.SpeedRound) {
-	w.round, w.beganAt, w.judged = r, m.now, false
+func (j *speedJob) begin(r cluster.SpeedRound) {
+	j.round, j.beganAt, j.judged = r, j.now, false
 	// If this round may complete the verdict on a primary, it has to know what a handover would lose.
-	mayHandOver := m.isPrimary() && max(w.disk.against, w.network.against) >= roundsToName-1
+	mayHandOver := j.isPrimary() && max(j.disk.against, j.network.against) >= roundsToName-1
 	t := MeasureTask{Disk: r.Disks, Unlogged: mayHandOver}
-	for _, p := range m.peers {
-		takesPart := m.present(p) && p.status.Speed.Sample != nil // an older version would refuse the connection
+	for _, p := range j.peers {
+		takesPart := j.present(p) && p.status.Speed.Sample != nil // an older version would refuse the connection
 		if r.Links && takesPart {
 			t.Links = append(t.Links, p.inc)
 		}
 	}
-	m.runTask(Task{Kind: TaskMeasure, Limit: measureLimit, Measure: t})
+	j.host.runTask(Task{Kind: TaskMeasure, Limit: measureLimit, Measure: t})
 }
 
 // onMeasured keeps this node's sample, which its next status publishes.
-func (w *speedWatch) onMeasured(m *Machine, e Done) {
+func (j *speedJob) onMeasured(e Done) {
 	if e.Err != nil {
 		return
 	}
 	sample := e.Result.Speed
-	sample.Node, sample.Round = m.opt.Self, w.round.ID
-	w.sample = &sample
-	m.node.slowPrimary.unlogged = e.Result.Unlogged
+	sample.Node, sample.Round = j.opt.Self, j.round.ID
+	j.sample = &sample
+	j.primary.unlogged = e.Result.Unlogged
 }
 
 // judgeIfOver judges the present round once: when all samples are there, or when it is too late for the rest.
-func (w *speedWatch) judgeIfOver(m *Machine, hasNextBegun bool) {
-	if w.round.ID == 0 || w.judged {
+func (j *speedJob) judgeIfOver(hasNextBegun bool) {
+	if j.round.ID == 0 || j.judged {
 		return
 	}
-	all, complete := w.samples(m)
-	isOver := hasNextBegun || m.now >= w.beganAt+roundInterval
+	all, complete := j.samples()
+	isOver := hasNextBegun || j.now >= j.beganAt+roundInterval
 	if complete || isOver {
-		w.judge(m, all)
+		j.judge(all)
 	}
 }
 
 // samples returns those of this round, this node's first, and whether every data node that is present has given one.
-func (w *speedWatch) samples(m *Machine) (all cluster.SpeedSamples, complete bool) {
+func (j *speedJob) samples() (all cluster.SpeedSamples, complete bool) {
 	complete = true
 	add := func(s *cluster.SpeedSample) {
-		if s != nil && s.Round == w.round.ID {
+		if s != nil && s.Round == j.round.ID {
 			all = append(all, s)
 		} else {
 			complete = false
 		}
 	}
-	add(w.sample)
-	for _, p := range presentDataNodes(m) {
+	add(j.sample)
+	for _, p := range j.presentDataNodes() {
 		add(p.status.Speed.Sample)
 	}
 	return all, complete
 }
 
 // judge counts a round in the verdicts on this node. A primary then plans the next round, and may hand over.
-func (w *speedWatch) judge(m *Machine, all cluster.SpeedSamples) {
-	w.judged = true
-	hasOwnSample := len(all) > 0 && all[0] == w.sample
+func (j *speedJob) judge(all cluster.SpeedSamples) {
+	j.judged = true
+	hasOwnSample := len(all) > 0 && all[0] == j.sample
 	if hasOwnSample {
-		w.disk.record(m.now, all.JudgeDisk(w.sample))
-		w.network.record(m.now, all.JudgeNetwork(w.sample))
+		j.disk.record(j.now, all.JudgeDisk(j.sample))
+		j.network.record(j.now, all.JudgeNetwork(j.sample))
 	}
-	if m.serves() {
-		m.node.rounds.review(m, all)
-		m.node.slowPrimary.consider(m, w.worst())
+	if j.host.serves() {
+		j.reviewRound(all)
+		j.considerHandover(j.worst())
 	}
 }
 
 // worst is the verdict that makes this node slow, if any does.
-func (w *speedWatch) worst() *verdict {
-	if w.disk.slow {
-		return &w.disk
+func (j *speedJob) worst() *verdict {
+	if j.disk.slow {
+		return &j.disk
 	}
-	return &w.network
+	return &j.network
 }
 
 // report is this node's part of the status.
-func (w *speedWatch) report(ordered cluster.SpeedRound) cluster.Speed {
-	return cluster.Speed{Round: ordered, Sample: w.sample, SlowDisk: w.disk.slow, SlowNetwork: w.network.slow}
+func (j *speedJob) report() cluster.Speed {
+	return cluster.Speed{Round: j.rounds.current, Sample: j.sample, SlowDisk: j.disk.slow, SlowNetwork: j.network.slow}
 }
 
 // shedsReaders reports whether this standby is slow, and its readers have a better place.
-func (w *speedWatch) shedsReaders(m *Machine) bool {
-	isFastPrimary := func(p *peer) bool { return m.present(p) && p.status.Serving && !p.status.Speed.Slow() }
-	return w.slow() && m.anyMember(isFastPrimary)
+func (j *speedJob) shedsReaders() bool {
+	isFastPrimary := func(p *peer) bool { return j.present(p) && p.status.Serving && !p.status.Speed.Slow() }
+	return j.slow() && j.anyMember(isFastPrimary)
 }
 
 // addProblem reports a slow node. On a primary it also says what keeps it from handing over.
-func (w *speedWatch) addProblem(l *cluster.Problems, primary *slowPrimary) {
-	if !w.slow() {
+func (j *speedJob) addProblem(l *cluster.Problems) {
+	if !j.slow() {
 		return
 	}
 	part := "network"
-	if w.disk.slow {
+	if j.disk.slow {
 		part = "disk"
 	}
 	p := cluster.Problem{
-		Code: "node_slow", Severity: cluster.SeverityError, Summary: "its " + part + " is slow: " + w.worst().evidence.Figures,
-		Remedy: "Check that machine's " + part + " and its provider's limits", Command: primary.command,
+		Code: "node_slow", Severity: cluster.SeverityError, Summary: "its " + part + " is slow: " + j.worst().evidence.Figures,
+		Remedy: "Check that machine's " + part + " and its provider's limits", Command: j.primary.command,
 	}
-	if primary.obstacle != "" {
-		p.Remedy += ". " + primary.obstacle
+	if j.primary.obstacle != "" {
+		p.Remedy += ". " + j.primary.obstacle
 	}
 	*l = append(*l, p)
 }

@@ -19,7 +19,7 @@ const (
 	slowHandoverRepeat = time.Minute
 )
 
-// slowPrimary decides whether a primary that is slow hands over.
+// slowPrimary is what decides whether a primary that is slow hands over.
 type slowPrimary struct {
 	obstacle string // why it does not, as a sentence
 	command  string // that overcomes it
@@ -31,49 +31,50 @@ type slowPrimary struct {
 	triedAt time.Duration
 }
 
-// consider is called after each round.
-func (s *slowPrimary) consider(m *Machine, v *verdict) {
+// considerHandover is called after each round.
+func (j *speedJob) considerHandover(v *verdict) {
+	s := &j.primary
 	s.obstacle, s.command, s.imminent = "", "", false
 	if !v.slow {
 		return
 	}
 	// If the last primary was slow too, the load may be the cause, and another handover would not help. So this one
 	// must first have served for a while, the probation, without being slow.
-	s.proven, s.slowAt = s.proven || m.now >= max(s.slowAt, m.epochAt)+probation, m.now
+	s.proven, s.slowAt = s.proven || j.now >= max(s.slowAt, j.epochAt)+probation, j.now
 
 	// A better node is a synchronous standby that streams, and that the last finding names as faster than this one.
 	better := func(p *peer) bool {
-		streams := m.present(p) && p.status.Streaming && m.st.InSets(p.inc)
+		streams := j.present(p) && p.status.Streaming && j.st.InSets(p.inc)
 		return streams && slices.Contains(v.evidence.Better, p.inc) && !p.status.Speed.Slow()
 	}
 	// The penalty sums up what speaks against a node as the primary. The target must have less of that than this node.
-	own := m.Status()
-	target, lost := m.cheapestSuccessor(handoverForSlowness, func(p *peer) bool {
+	own := j.host.Status()
+	target, lost := j.host.cheapestSuccessor(handoverForSlowness, func(p *peer) bool {
 		return better(p) && p.status.CandidatePenalty()-len(p.status.Unready) < own.CandidatePenalty() // slots count as a loss
 	})
-	fast := slices.DeleteFunc(slices.Clone(m.peers), func(p *peer) bool { return !better(p) })
+	fast := slices.DeleteFunc(slices.Clone(j.peers), func(p *peer) bool { return !better(p) })
 	switch {
 	// The next primary and the K standbys that its commits wait for must all be fast.
-	case target == 0 || len(fast) <= m.st.D.K:
+	case target == 0 || len(fast) <= j.st.D.K:
 		s.obstacle = "It stays the primary, because no other node could commit without a slow one"
-	case m.opt.KeepSlowPrimary:
+	case j.opt.KeepSlowPrimary:
 		s.obstacle = "It stays the primary, because PGQUORUM_REPLACE_SLOW_PRIMARY is off"
-	case m.st.Paused:
+	case j.st.Paused:
 		s.obstacle = "It stays the primary while failover is paused"
-	case !s.proven && m.st.ReplacesSlowPrimary(m.epoch()):
+	case !s.proven && j.st.ReplacesSlowPrimary(j.epoch()):
 		s.obstacle = "It stays the primary, because the last one was slow too"
 	case lost != 0:
 		s.obstacle, s.command = lost.objection()
-	case m.changeInProgress() || m.tasks.foreground != nil || m.handover.phase != handoverNone:
+	case j.host.remedyMustWait() || j.tasks.foreground != nil:
 	default:
 		// waits is how long commits have been waiting. Slowness alone is no reason to hand over: clients must suffer
 		// from it, and the round that has just ended must confirm it.
-		waits := &m.node.rounds.waits
+		waits := &j.rounds.waits
 		s.imminent = waits.reaches(strainToMeasure) && s.triedAt == 0
-		confirmed := v.foundAt == m.now && m.now >= v.since+evidenceSpan
-		if confirmed && waits.reaches(sufferingLimit) && m.tryRepeatSince(&s.triedAt, slowHandoverRepeat) {
-			m.handover.begin(m, handoverOrder{kind: handoverForSlowness, target: target, figures: v.evidence.Figures})
-		} else if m.node.rounds.bulk.aboutToArrive() {
+		confirmed := v.foundAt == j.now && j.now >= v.since+evidenceSpan
+		if confirmed && waits.reaches(sufferingLimit) && j.tryRepeatSince(&s.triedAt, slowHandoverRepeat) {
+			j.host.beginHandover(handoverOrder{kind: handoverForSlowness, target: target, figures: v.evidence.Figures})
+		} else if j.rounds.bulk.aboutToArrive() {
 			s.obstacle = "It stays the primary for now, because a bulk write is about to reach a standby"
 		}
 	}

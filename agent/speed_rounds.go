@@ -63,53 +63,54 @@ func (r *speedRounds) observe(now time.Duration, f *Facts) {
 	r.polledAt, r.polled = now, f.Position.LSN
 }
 
-// advance returns the current round, which it replaces when that is due.
-func (r *speedRounds) advance(m *Machine) cluster.SpeedRound {
-	interval, hurried := calmRoundInterval, r.disksOpen || r.linksOpen || m.node.slowPrimary.imminent
+// advanceRound returns the current round, which it replaces when that is due.
+func (j *speedJob) advanceRound() cluster.SpeedRound {
+	r := &j.rounds
+	interval, hurried := calmRoundInterval, r.disksOpen || r.linksOpen || j.primary.imminent
 	if hurried || r.first {
 		interval = roundInterval
 	}
 	// The ID of a round is the time at which it began. It lasts for the interval, and until this node has judged it.
-	running := m.now < time.Duration(r.current.ID)+interval || (m.speed.round == r.current && !m.speed.judged)
+	running := j.now < time.Duration(r.current.ID)+interval || (j.round == r.current && !j.judged)
 	if r.current.ID != 0 && running {
 		return r.current
 	}
-	slowDisk, slowNetwork := m.speed.disk.slow, m.speed.network.slow
-	for _, p := range m.peers {
-		if m.present(p) {
+	slowDisk, slowNetwork := j.disk.slow, j.network.slow
+	for _, p := range j.peers {
+		if j.present(p) {
 			slowDisk, slowNetwork = slowDisk || p.status.Speed.SlowDisk, slowNetwork || p.status.Speed.SlowNetwork
 		}
 	}
 	links := slowNetwork || r.linksOpen || r.backlog.reaches(strainToMeasure)
-	linksFor := m.timeCondition(&r.linksSince, links)
+	linksFor := j.timeCondition(&r.linksSince, links)
 	needed := links || slowDisk || r.disksOpen || r.waits.reaches(strainToMeasure)
 	r.first = r.current.ID == 0
 	switch {
-	case !needed || !m.node.serving || len(m.st.Members) == 1:
+	case !needed || !j.host.admitsClients() || len(j.st.Members) == 1:
 		r.current = cluster.SpeedRound{}
 	case r.first:
-		r.current = cluster.SpeedRound{ID: int64(m.now)}
+		r.current = cluster.SpeedRound{ID: int64(j.now)}
 	default:
-		r.current = cluster.SpeedRound{ID: int64(m.now), Disks: r.disksOpen, Links: links && (hurried || m.now >= r.linksDue)}
+		r.current = cluster.SpeedRound{ID: int64(j.now), Disks: r.disksOpen, Links: links && (hurried || j.now >= r.linksDue)}
 	}
 	if r.current.Links {
 		// The longer the links have been in question, the less often they are tried.
-		r.linksDue = m.now + min(linksFor/2, maxLinkTrialGap)
+		r.linksDue = j.now + min(linksFor/2, maxLinkTrialGap)
 	}
 	return r.current
 }
 
-// review notes whether a round calls for another one soon.
-func (r *speedRounds) review(m *Machine, all cluster.SpeedSamples) {
+// reviewRound notes whether a round calls for another one soon.
+func (j *speedJob) reviewRound(all cluster.SpeedSamples) {
 	// A finding contradicts a node's verdict if it calls a slow node fine, or suspects one that is not known as slow.
 	contradicts := func(f cluster.SpeedFinding, slow bool) bool {
 		return f.Grade != cluster.SpeedUnknown && slow == (f.Grade == cluster.SpeedFine)
 	}
-	own := &m.speed
-	r.disksOpen, r.linksOpen = own.disk.against > 0 && !own.disk.slow, own.network.against > 0 && !own.network.slow
+	r := &j.rounds
+	r.disksOpen, r.linksOpen = j.disk.against > 0 && !j.disk.slow, j.network.against > 0 && !j.network.slow
 	for _, s := range all {
-		said := own.report(r.current)
-		if p := m.peers.get(s.Node); m.present(p) {
+		said := j.report()
+		if p := j.peers.get(s.Node); j.present(p) {
 			said = p.status.Speed
 		}
 		r.disksOpen = r.disksOpen || contradicts(all.JudgeDisk(s), said.SlowDisk)

@@ -25,11 +25,11 @@ func TestIdleClusterMeasuresNothing(t *testing.T) {
 func TestSlowPrimaryAvoidsLosses(t *testing.T) {
 	for obstacle, change := range map[string]func(*Machine){
 		"":                   func(*Machine) {},
-		"unlogged tables":    func(m *Machine) { m.node.slowPrimary.unlogged = true },
+		"unlogged tables":    func(m *Machine) { m.speed.primary.unlogged = true },
 		"--may-lose-slots":   func(m *Machine) { m.slots.primaryOnly = []string{"cdc"} },
 		"could lose commits": func(m *Machine) { m.image.weakCommitSettings = 1 },
 		"a bulk write": func(m *Machine) {
-			m.node.rounds.bulk, m.node.rounds.waits = bulkWrite{flushed: 1, end: 2, rate: 1}, 0
+			m.speed.rounds.bulk, m.speed.rounds.waits = bulkWrite{flushed: 1, end: 2, rate: 1}, 0
 		},
 		"no other node": func(m *Machine) {
 			for _, p := range m.peers {
@@ -39,11 +39,11 @@ func TestSlowPrimaryAvoidsLosses(t *testing.T) {
 	} {
 		l := newPrimary(t)
 		l.observeSenders(2, 3)
-		m, s := l.m, &l.m.node.slowPrimary
+		m, s := l.m, &l.m.speed.primary
 		m.speed.disk = verdict{slow: true, since: m.now - evidenceSpan, foundAt: m.now, evidence: cluster.SpeedFinding{Better: []cluster.Incarnation{2, 3}}}
-		m.node.rounds.waits = strain(sufferingLimit)
+		m.speed.rounds.waits = strain(sufferingLimit)
 		change(m)
-		s.consider(m, &m.speed.disk)
+		m.speed.considerHandover(&m.speed.disk)
 		if m.handover.active() != (obstacle == "") || !strings.Contains(s.obstacle, obstacle) {
 			t.Errorf("want %q: phase %d, %q", obstacle, m.handover.phase, s.obstacle)
 		}

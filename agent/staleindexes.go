@@ -40,7 +40,7 @@ func (s *staleIndexes) all() string {
 
 // wantsRebuild reports whether the next image check is to rebuild indexes. While writes are refused, a rebuild could take
 // the last of the disk.
-func (m *Machine) wantsRebuild() bool { return m.image.stale.withdrawn != "" && m.readOnly.why == "" }
+func (j *imageJob) wantsRebuild() bool { return j.stale.withdrawn != "" && !j.host.refusesWrites() }
 
 // pauseBeforeRebuild is how long after an image check the next one begins, if indexes are still withdrawn. A rebuild that
 // keeps failing must leave the machine to the clients.

@@ -47,12 +47,12 @@ func TestNoRebuildOnFullDisk(t *testing.T) {
 	m := l.m
 	m.image.stale.withdrawn, m.readOnly.why = "a", "the disk is nearly full"
 	m.now += imageCheckDelay
-	m.startImageCheck()
+	m.image.startIfDue()
 	i := slices.IndexFunc(m.tasks.background, func(t *runningTask) bool { return t.Kind == TaskCheckImage })
 	if i < 0 || m.tasks.background[i].Withdrawn {
 		t.Fatalf("the tasks are %+v", m.tasks.background)
 	}
-	m.onImageChecked(m.tasks.background[i], Done{Result: Result{Withdrawn: "a", NotCopied: []string{"a"}}})
+	m.image.onTaskDone(m.tasks.background[i], Done{Result: Result{Withdrawn: "a", NotCopied: []string{"a"}}})
 	if pause := m.image.next - m.now; pause != imageRecheckInterval {
 		t.Errorf("the next check follows after %s", pause)
 	}
@@ -62,7 +62,7 @@ func TestNoRebuildOnFullDisk(t *testing.T) {
 func TestUpgradeAwaitsRebuild(t *testing.T) {
 	for _, obstacle := range []string{"", "it has failed"} {
 		l := newPrimaryWithNewImage(t, true)
-		l.m.node.imageChecked, l.m.image.stale.withdrawn = true, "a"
+		l.m.image.checkedAsPrimary, l.m.image.stale.withdrawn = true, "a"
 		attempt := &l.m.upgrade.attempt
 		l.passDryRun()
 		if progress := l.m.upgradeProgress(); !strings.Contains(progress, "first rebuilds") {

@@ -5,7 +5,8 @@ package agent
 // Much of what a node knows is true only for one epoch, one election or one run of Postgres. A field that outlives its
 // time is a bug that shows only in a later failover. So these fields are grouped by lifetime, and each group is reset
 // as one value: a new field needs only to be put into the right one. The groups are embedded, so other files write
-// m.node.serving, and not m.node.epochState.admissionState.serving.
+// m.node.serving, and not m.node.epochState.admissionState.serving. A job with a type of its own (host.go) keeps such
+// fields itself, and resets them in its newEpoch.
 
 // nodeState is what the machine knows about its own Postgres. Each part is defined in the file of its job.
 type nodeState struct {
@@ -31,13 +32,9 @@ type epochState struct {
 	admissionState
 	syncRepState
 	stepDownState
-	rounds           speedRounds
-	slowPrimary      slowPrimary
-	closedPrimary    closedPrimary
 	deferredAttaches []deferredAttach // standbys' requests that wait for the gate to close, or for the promotion
 	lateTargets      int              // switchovers whose target did not catch up; each doubles the next one's wait
 	analyzed         bool             // no statistics are missing since an upgrade
-	imageChecked     bool             // a TaskCheckImage has succeeded
 
 	// Of a standby.
 	incompatibility

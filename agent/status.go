@@ -74,7 +74,7 @@ func (m *Machine) sendStatus() {
 		}
 	}
 	if m.st.Member(m.opt.Self) == nil && m.removalReason() == "" {
-		m.askToJoin()
+		m.membership.askToJoin()
 	}
 }
 
@@ -123,7 +123,7 @@ func (m *Machine) Status() cluster.Status {
 		Archived: m.backups.walArchive.Archived,
 		Scrub:    m.scrub.report(),
 		Repair:   cluster.Repair{Wanted: m.wantsRepair(), Clean: m.clean(), Turn: m.repair.turn},
-		Speed:    m.speed.report(n.rounds.current),
+		Speed:    m.speed.report(),
 
 		// Its image, compared with the data.
 		Differs: m.image.differences(),
@@ -145,10 +145,11 @@ func (m *Machine) Status() cluster.Status {
 	if m.opt.Advice != "" {
 		s.Advice = append([]string{m.opt.Advice}, s.Advice...)
 	}
-	m.addBackupStatus(&s)
+	m.addUpgradeCopyStatus(&s)
+	m.backups.addStatus(&s)
 	m.addReplayAdvice(&s)
 	m.addSpaceStatus(&s)
-	m.addKeysStatus(&s)
+	m.keys.addStatus(&s)
 	m.addSlotStatus(&s)
 	if m.st == nil {
 		return s
@@ -161,8 +162,8 @@ func (m *Machine) Status() cluster.Status {
 }
 
 // statusPosition is where this node's WAL ends, and whether peers may rely on that. If no task has read the end, as
-// while WAL streams, the last poll stands in. That counts only once a rewound or cloned node has regained its floor,
-// the position that it had before (PROTOCOL 8.4).
+// while WAL streams, the last poll stands in. That counts only once a rewound or cloned node has regained its floor
+// (PROTOCOL 8.4).
 func (m *Machine) statusPosition() (pos cluster.Position, known bool) {
 	end := &m.node.end
 	pos, known = end.pos, end.known()

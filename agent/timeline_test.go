@@ -35,7 +35,7 @@ func TestOutageBeginsWithTheDeath(t *testing.T) {
 		l.receiveStatuses()
 		l.now += silence - time.Duration(len(l.st.Members)-2)*time.Millisecond // one more status has followed the primary's
 		l.step(LinkDown{Inc: 1, Boot: bootOf(1), Out: true, Evidence: &cluster.Evidence{Boot: bootOf(1)}})
-		if got := l.m.outageMS(nil); got != want {
+		if got := l.m.outage.lengthMS(nil); got != want {
 			t.Errorf("after a silence of %s the outage has lasted %d ms, want %d", silence, got, want)
 		}
 	}

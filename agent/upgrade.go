@@ -237,7 +237,7 @@ func (m *Machine) whyNotUpgrade() string {
 		// that is still pending, as right after a change of image, runs beside the dry run and is awaited after it.
 		return "some indexes on collatable columns do not match the collations of this image: " +
 			"follow the advice of pgquorum status first"
-	case !m.node.imageChecked && m.image.failure != "":
+	case !m.image.checkedAsPrimary && m.image.failure != "":
 		return "this primary could not check its indexes: " + m.image.failure
 	case m.image.stale.obstacle != "":
 		return "the upgrade would drop the indexes that are out of use until they are rebuilt: follow the advice of pgquorum status first"
@@ -319,7 +319,7 @@ func (m *Machine) upgradeStep() {
 // upgradeAwaitsIndexes reports whether this primary has yet to check or to rebuild indexes. pg_upgrade would leave out
 // one that is withdrawn, and only an image check finds those of an earlier run (PROTOCOL 8.6.b).
 func (m *Machine) upgradeAwaitsIndexes() bool {
-	awaitsFirstCheck := !m.node.imageChecked && m.image.failure == ""
+	awaitsFirstCheck := !m.image.checkedAsPrimary && m.image.failure == ""
 	return awaitsFirstCheck || m.image.indexCheck == cluster.IndexCheckPending || m.image.stale.rebuilding()
 }
 

@@ -140,17 +140,6 @@ func (m *Machine) onAlternateInstalled(r Result) {
 	m.recordDataDir(r)
 }
 
-// firstSinceUpgrade reports whether the present data comes from an upgrade, and no earlier epoch has served it.
-func (m *Machine) firstSinceUpgrade() bool {
-	epochs := m.st.Epochs
-	root := lastRoot(epochs)
-	if root < 0 || epochs[root].Lossy { // a restore or a rollback also begins with other data, but loses commits
-		return false
-	}
-	earlier := epochs[root : len(epochs)-1]
-	return !slices.ContainsFunc(earlier, func(e cluster.EpochRecord) bool { return e.Served != 0 })
-}
-
 const (
 	maxAnalyzeAttempts = 5 // in one epoch: a table may never succeed
 	analyzeRetryDelay  = time.Minute

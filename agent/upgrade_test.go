@@ -26,7 +26,7 @@ func TestLongUpgradeDryRun(t *testing.T) {
 	l.observeSenders(2, 3)
 	facts := l.m.pg
 	facts.Image, facts.Data = 18, 17
-	l.m.node.imageChecked = true
+	l.m.image.checkedAsPrimary = true
 	second := func() {
 		l.all = nil // else all old requests for a lease would be answered again
 		l.now += time.Second
@@ -100,7 +100,7 @@ func TestUpgradeAwaitsIndexCheck(t *testing.T) {
 		if progress := l.m.upgradeProgress(); !strings.Contains(progress, "checks its indexes") {
 			t.Fatalf("after the dry run, the progress is %q and the failure %q", progress, attempt.failed)
 		}
-		l.m.node.imageChecked, l.m.image.indexCheck = true, result
+		l.m.image.checkedAsPrimary, l.m.image.indexCheck = true, result
 		l.step(Tick{})
 		goesOn := attempt.phase == upgradeInitTarget
 		if goesOn != (result == cluster.IndexCheckPassed) || goesOn == strings.Contains(attempt.failed, "indexes") {
