@@ -15,12 +15,12 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/progress"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
@@ -315,11 +315,8 @@ func (f *fetcher) checkSpoolSpace(first, last uint64) error {
 
 // freeBytes is zero if it cannot be told. Tests replace it.
 var freeBytes = func(dir string) int64 {
-	var volume syscall.Statfs_t
-	if syscall.Statfs(dir, &volume) != nil {
-		return 0
-	}
-	return int64(volume.Bavail) * volume.Frsize
+	volume, _ := fsinfo.SpaceAt(dir)
+	return volume.Free
 }
 
 // spoolThrough downloads a range of segments. It stops at one that is absent or damaged, which its own reader reports.

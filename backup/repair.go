@@ -6,13 +6,13 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
@@ -75,7 +75,7 @@ func lostSegments(s inventory, dir string, sent cluster.LSN) (names []string) {
 	}
 	for n := s.lineage.segmentNo(sent); n > expired; n-- {
 		name := s.lineage.segmentName(n - 1)
-		if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
+		if !fsinfo.Resolves(filepath.Join(dir, name)) {
 			break
 		}
 		if !s.has(s.repo.walKey(name)) {

@@ -7,13 +7,13 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
@@ -125,7 +125,7 @@ func (s *shipper) initialize(ctx context.Context, end cluster.LSN) error {
 	// Usually the archive is not far behind, so a few requests for the newest local segments save listing all of it.
 	oldest := s.lineage.segmentNo(end)
 	for ; oldest > 0; oldest-- {
-		if _, err := os.Stat(filepath.Join(s.dir, s.lineage.segmentName(oldest-1))); err != nil {
+		if !fsinfo.Resolves(filepath.Join(s.dir, s.lineage.segmentName(oldest-1))) {
 			break
 		}
 		there, err := s.repo.exists(ctx, s.repo.walKey(s.lineage.segmentName(oldest-1)))
@@ -178,7 +178,7 @@ func (s *shipper) awaitStandbys(ctx context.Context, end cluster.LSN, others []c
 	}
 	have := s.next
 	for ; have < s.lineage.segmentNo(end); have++ {
-		if _, err := os.Stat(filepath.Join(s.dir, s.lineage.segmentName(have))); err == nil {
+		if fsinfo.Resolves(filepath.Join(s.dir, s.lineage.segmentName(have))) {
 			break
 		}
 	}

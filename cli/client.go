@@ -22,6 +22,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/internal/bounded"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // A command such as `pgquorum status` is a short process in a node's container. It asks the node, which is PID 1 there,
@@ -79,16 +80,11 @@ func socketPath(runtime string, getenv func(string) string) string {
 	}
 	state := cmp.Or(getenv("PGQUORUM_STATE_DIR"), defaultStateDir)
 	for _, dir := range []string{filepath.Join(otherStateDir, "run"), filepath.Join(getenv("PGDATA"), "../pgquorum/run"), waitingDir, gatewayDir} {
-		if path := filepath.Join(dir, status.SocketName); exists(path) {
+		if path := filepath.Join(dir, status.SocketName); fsinfo.Resolves(path) {
 			return path
 		}
 	}
 	return filepath.Join(state, "run", status.SocketName)
-}
-
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
 }
 
 // reachable reports whether this process may access dir. The socket need not exist.

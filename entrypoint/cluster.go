@@ -21,6 +21,7 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/tune"
 	"github.com/pgquorum/pgquorum/internal/bounded"
 	"github.com/pgquorum/pgquorum/internal/cgroup"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/proc"
 	"github.com/pgquorum/pgquorum/node"
 	"github.com/pgquorum/pgquorum/node/archive"
@@ -126,7 +127,7 @@ func secretExposure(env []string, asRoot bool) string {
 // on an old volume must not mistake the old cluster for the restored one.
 func ignoredRestoreWarning(moment, stateDir, dataDir string) string {
 	unfinished, _ := datadir.New(datadir.Options{Path: dataDir, State: stateDir}).InitUnfinished()
-	if moment == "" || unfinished || !exists(filepath.Join(dataDir, "PG_VERSION")) {
+	if moment == "" || unfinished || !fsinfo.HasEntry(filepath.Join(dataDir, "PG_VERSION")) {
 		return ""
 	}
 	return "PGQUORUM_RESTORE has no effect, because this node had data when it started. If you expected a restore now, this is the old data: " +

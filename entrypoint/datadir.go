@@ -16,6 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/follow"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/node"
 	"github.com/pgquorum/pgquorum/volume"
 	"github.com/pgquorum/pgquorum/volume/origin"
@@ -99,11 +100,11 @@ func (m *member) checkLayout(ctx context.Context, asked volume.Request, facts vo
 // planAdoption decides what to do with data that another image left on the volume.
 func (m *member) planAdoption(asked volume.Request, facts volume.Facts, l volume.Layout) {
 	// A volume with a raft log is a member's already. l.Old are the databases found outside its data directory.
-	member := exists(m.statePath("raft"))
-	if member && (len(l.Old) == 0 || exists(m.statePath("plan.json"))) { // an interrupted clone or rewind resumes
+	member := fsinfo.HasEntry(m.statePath("raft"))
+	if member && (len(l.Old) == 0 || fsinfo.HasEntry(m.statePath("plan.json"))) { // an interrupted clone or rewind resumes
 		return
 	}
-	if !member && exists(m.statePath(follow.RecordFile)) { // the data is a standby cluster's own
+	if !member && fsinfo.HasEntry(m.statePath(follow.RecordFile)) { // the data is a standby cluster's own
 		return
 	}
 	offered := slices.ContainsFunc(facts.Data, func(d volume.Data) bool { return m.alreadyOffered(d.SystemID) })
@@ -160,11 +161,6 @@ func (m *member) prepareInactive() error {
 	return err
 }
 
-func exists(path string) bool {
-	_, err := os.Lstat(path)
-	return err == nil
-}
-
 // singleDataDir returns the data directory of a standalone server: PGDATA, or wherever an older image left data on the
 // volume. It moves no data, except to finish a move that a cluster member began.
 func singleDataDir(ctx context.Context, env []string) (string, error) {
@@ -175,7 +171,7 @@ func singleDataDir(ctx context.Context, env []string) (string, error) {
 		return pgdata, nil // the image's entrypoint reports what is missing, and Postgres where the data has gone
 	}
 	facts, err := inspectVolume(asked)
-	if errors.Is(err, os.ErrPermission) && !asked.HasCustomDataDir() && !exists(filepath.Join(pgdata, "PG_VERSION")) {
+	if errors.Is(err, os.ErrPermission) && !asked.HasCustomDataDir() && !fsinfo.HasEntry(filepath.Join(pgdata, "PG_VERSION")) {
 		return "", fmt.Errorf("%w\n  A new database would be created next to it. Give these files to the user who runs Postgres in this image, or set PGDATA", err)
 	} else if errors.Is(err, os.ErrPermission) {
 		return pgdata, nil
@@ -187,7 +183,7 @@ func singleDataDir(ctx context.Context, env []string) (string, error) {
 	if volume.MoveInterrupted(l.DataDir) {
 		var lock volumeLock // the member that began the move may still run
 		defer lock.Close()
-		if path := filepath.Join(l.StateDir, lockFile); exists(path) {
+		if path := filepath.Join(l.StateDir, lockFile); fsinfo.HasEntry(path) {
 			if err := lock.acquire(ctx, path, lockWait, func() {}); err != nil {
 				return "", err
 			}

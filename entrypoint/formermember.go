@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/data/hacleanup"
 )
@@ -43,7 +44,7 @@ func leaveCluster(pgdata string, warn func(string, ...any)) {
 		warn("this volume was a cluster member's: %d replication slots of other members are dropped, or Postgres would keep all WAL for them", len(slots))
 		warn("warning: if its cluster is started again, it may overwrite what is written here; docs/guides/migrate.md#roll-back-to-a-single-server explains how to keep it")
 	}
-	if exists(filepath.Join(pgdata, "standby.signal")) {
+	if fsinfo.HasEntry(filepath.Join(pgdata, "standby.signal")) {
 		warn("warning: this volume was a standby's: the server is read-only and has no upstream; use the volume of the last primary")
 	}
 }

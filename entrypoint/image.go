@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/internal/bounded"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/proc"
 	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/data/initdb"
@@ -140,7 +141,7 @@ func ensureDatabase(ctx context.Context, args, env []string, in invocation) ([]s
 	if err != nil {
 		return nil, err
 	}
-	if exists(filepath.Join(dataDir, "PG_VERSION")) {
+	if fsinfo.HasEntry(filepath.Join(dataDir, "PG_VERSION")) {
 		return env, initdb.CheckFinished(dataDir)
 	}
 	if empty, err := datadir.New(datadir.Options{Path: dataDir}).Empty(); err != nil || !empty {

@@ -19,6 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/command"
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/data/kit"
 	"github.com/pgquorum/pgquorum/volume"
@@ -141,7 +142,7 @@ func (c *leaveClient) endCluster(ctx context.Context, timeout time.Duration) err
 // the node has accepted. A member deletes its raft state only after it has written the record of its departure, so the
 // order of these two looks matters.
 func (c *leaveClient) hasAdoptedNothing() bool {
-	if exists(filepath.Join(c.stateDir, "raft")) {
+	if fsinfo.HasEntry(filepath.Join(c.stateDir, "raft")) {
 		return false
 	}
 	record, err := departure.Load(c.stateDir)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/node"
 	"github.com/pgquorum/pgquorum/volume"
@@ -37,7 +38,7 @@ func (m *member) awaitOldServer(ctx context.Context, facts volume.Facts, replace
 		if d.PIDFile && m.ownedByOtherUser(d.Path) && (d.Path == replaced || origin.Stopping(d.Path)) {
 			m.log.Info("waiting for the old server to stop", "path", d.Path)
 			// After the limit, the status says what to do.
-			_ = poll.Until(ctx, lockPoll, func() (bool, error) { return !exists(filepath.Join(d.Path, "postmaster.pid")), nil })
+			_ = poll.Until(ctx, lockPoll, func() (bool, error) { return !fsinfo.HasEntry(filepath.Join(d.Path, "postmaster.pid")), nil })
 			waited = true
 		}
 	}
@@ -86,7 +87,7 @@ func (m *member) recordOrigin() error {
 	}
 	return m.user.runAs(func() error {
 		known, err := origin.Load(m.stateDir)
-		moved := known.Dir != "" && exists(filepath.Join(m.dataDir, "PG_VERSION"))
+		moved := known.Dir != "" && fsinfo.HasEntry(filepath.Join(m.dataDir, "PG_VERSION"))
 		// The record stays once the data has moved. It also stays if no other owner is seen, because an earlier start
 		// may have recorded one before its chown.
 		if err != nil || moved || (known.Dir == o.Dir && o.UID == 0) { // keep the record
@@ -99,7 +100,7 @@ func (m *member) recordOrigin() error {
 // renewGuards keeps the single server out of a member's volume, although its image or the mount may have changed since
 // the last start. The node works without a guard, so a failure is only logged.
 func (m *member) renewGuards() {
-	if !exists(m.statePath("raft")) { // the data has not moved yet
+	if !fsinfo.HasEntry(m.statePath("raft")) { // the data has not moved yet
 		return
 	}
 	err := m.user.runAs(func() error {

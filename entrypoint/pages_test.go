@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/tools/manual"
 )
 
@@ -70,7 +71,7 @@ func TestRestoreByHand(t *testing.T) {
 	if err := errors.Join(os.Mkdir(old, 0o700), os.WriteFile(filepath.Join(old, "PG_VERSION"), []byte("18\n"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	if did := restore(old); did != "" || exists(filepath.Join(old, "recovery.signal")) {
+	if did := restore(old); did != "" || fsinfo.HasEntry(filepath.Join(old, "recovery.signal")) {
 		t.Errorf("it touches the data that are there: %q", did)
 	}
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/internal/bounded"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/proc"
 	"github.com/pgquorum/pgquorum/node/archive"
 	"github.com/pgquorum/pgquorum/pgctl/data/initdb"
@@ -54,7 +55,7 @@ func openPast(in invocation) (*pastCommand, error) {
 	}
 	call := in.call()
 	address, node := cmp.Or(cfg.RestoreFrom, cfg.Backup), past.StatusFunc(nil)
-	if socket := cli.SocketPath(call.Getenv); cfg.Backup != "" && exists(socket) {
+	if socket := cli.SocketPath(call.Getenv); cfg.Backup != "" && fsinfo.HasEntry(socket) {
 		address, node = cfg.Backup, call.NodeStatus
 	}
 	b, err := bucket.Open(address, archive.Credentials(&cfg))
@@ -90,7 +91,7 @@ func findPrograms(in invocation) (volume.Layout, past.Programs, error) {
 
 // onMember reports whether this container has the volume of a cluster's node.
 func (c *pastCommand) onMember() bool {
-	return exists(filepath.Join(c.layout.StateDir, "identity.json"))
+	return fsinfo.HasEntry(filepath.Join(c.layout.StateDir, "identity.json"))
 }
 
 // run runs work as the user of Postgres, with a scratch directory. It returns the exit code of the command.
@@ -213,7 +214,7 @@ func copyCommand(ctx context.Context, in invocation) int {
 	if typed == "" || err != nil {
 		return pastUsage(in, "copy", cmp.Or(err, errors.New("give --at and a target, such as latest")))
 	}
-	if os.Getpid() != 1 && exists(cli.SocketPath(in.call().Getenv)) {
+	if os.Getpid() != 1 && fsinfo.HasEntry(cli.SocketPath(in.call().Getenv)) {
 		return pastFailure(in, errors.New("a node runs in this container: start the copy in one of its own, with docker run"))
 	}
 	c, err := openPast(in)

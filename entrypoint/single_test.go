@@ -19,6 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
@@ -333,7 +334,7 @@ func TestRemoveStalePIDFiles(t *testing.T) {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if removeStalePIDFiles(path, path+".none"); exists(path) != stays {
+		if removeStalePIDFiles(path, path+".none"); fsinfo.HasEntry(path) != stays {
 			t.Errorf("%q: it stays: %v", text, !stays)
 		}
 	}

@@ -11,11 +11,10 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/progress"
 )
 
@@ -145,11 +144,9 @@ func (a *archive) clone(ctx context.Context, _ int, system cluster.SystemID, _ c
 	if err != nil {
 		return err
 	}
-	var volume unix.Statfs_t
-	if err := unix.Statfs(filepath.Dir(a.opt.DataDir), &volume); err == nil {
-		if free := int64(volume.Bavail) * volume.Frsize; free < p.Base.Bytes+cluster.CloneReserve {
-			return fmt.Errorf("the base backup needs %s of disk space, and %s are free: enlarge the volume", progress.Size(p.Base.Bytes+cluster.CloneReserve), progress.Size(free))
-		}
+	needed := p.Base.Bytes + cluster.CloneReserve
+	if volume, err := fsinfo.SpaceAt(filepath.Dir(a.opt.DataDir)); err == nil && volume.Free < needed {
+		return fmt.Errorf("the base backup needs %s of disk space, and %s are free: enlarge the volume", progress.Size(needed), progress.Size(volume.Free))
 	}
 	a.mirror.Rewind()
 	// The copy includes the WAL of the backup's duration, without which it cannot become consistent.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/agent/form"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // To "adopt" is to begin a cluster with the data that a single server has left on this node's volume.
@@ -70,7 +71,7 @@ func (n *node) adoptionBlocker(ctx context.Context) string {
 	if err := n.adoption.checkSettings(); err != nil {
 		return err.Error()
 	}
-	if _, err := os.Lstat(filepath.Join(o.Adopt, "backup_label")); err == nil {
+	if fsinfo.HasEntry(filepath.Join(o.Adopt, "backup_label")) {
 		return "" // a base backup must be recovered before its collations can be compared
 	}
 	control, err := os.Stat(filepath.Join(o.Adopt, "global", "pg_control"))

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/volume"
 	"github.com/pgquorum/pgquorum/volume/origin"
@@ -35,7 +36,7 @@ type adoption struct {
 // (PROTOCOL 9.3.g). It returns an error while that server may be alive.
 func (a *adoption) recoverKilled(ctx context.Context) error {
 	dir, marker := a.n.opt.Old.Adopt, filepath.Join(a.n.opt.Postgres.StateDir, recoveringFile)
-	resumes := exists(marker)
+	resumes := fsinfo.HasEntry(marker)
 	if resumes && origin.HasPostmaster(dir) { // it may be a new one
 		return durable.Remove(marker)
 	}
@@ -46,7 +47,7 @@ func (a *adoption) recoverKilled(ctx context.Context) error {
 		return nil
 	}
 	a.oldServer.Close()
-	if exists(filepath.Join(dir, "standby.signal")) || exists(filepath.Join(dir, "recovery.signal")) {
+	if fsinfo.HasEntry(filepath.Join(dir, "standby.signal")) || fsinfo.HasEntry(filepath.Join(dir, "recovery.signal")) {
 		return errors.New("the data in " + dir + " is a standby's: take the volume of its primary")
 	}
 	a.n.log.Warn("the old server was killed while it stopped, recovering its data", "path", dir)
@@ -101,7 +102,7 @@ func (a *adoption) recordSettings() error {
 		return nil
 	}
 	old := a.n.opt.Old
-	if !exists(filepath.Join(old.Adopt, "global")) || volume.MoveInterrupted(a.n.opt.Postgres.DataDir) {
+	if !fsinfo.HasEntry(filepath.Join(old.Adopt, "global")) || volume.MoveInterrupted(a.n.opt.Postgres.DataDir) {
 		return nil // an earlier attempt has recorded them, and begun to move the data
 	}
 	if err := old.Sound(); err != nil {

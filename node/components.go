@@ -5,12 +5,12 @@ package node
 import (
 	"context"
 	"fmt"
-	"os"
 	"sync"
 
 	"github.com/pgquorum/pgquorum/api"
 	"github.com/pgquorum/pgquorum/api/sql"
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/node/sockets"
 )
 
@@ -118,7 +118,7 @@ func (n *node) watchers() []component {
 		{"configuration", infallible(func(ctx context.Context) { n.replicateConfig(ctx, configTicks) })},
 	}
 	// A restore, or the promotion of a standby cluster, leaves keys in a file for the key-value store.
-	if _, err := os.Stat(n.restoredStoreFile()); err == nil || n.opt.Config.Restore != "" || n.hasFollowed() {
+	if fsinfo.Resolves(n.restoredStoreFile()) || n.opt.Config.Restore != "" || n.hasFollowed() {
 		list = append(list, component{"restored store", infallible(n.restoreStore)})
 	}
 	if n.opt.LogQueue != nil {

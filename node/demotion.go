@@ -17,6 +17,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/follow"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/proc"
 	"github.com/pgquorum/pgquorum/node/operator"
 	"github.com/pgquorum/pgquorum/pgctl"
@@ -95,12 +96,12 @@ func (d *demotion) record(end cluster.Demotion, store []byte) error {
 	}
 	d.left = end.Left
 	if d.left { // `pgquorum leave`, which has announced itself in leavingFile unless this node has missed that
-		err := leaving{d.n}.record(end, !exists(filepath.Join(d.n.files.dir, leavingFile)))
+		err := leaving{d.n}.record(end, !fsinfo.HasEntry(filepath.Join(d.n.files.dir, leavingFile)))
 		d.recorded = err == nil
 		return err
 	}
 	d.n.log.Info("demoting the cluster")
-	if data := d.n.opt.Postgres.DataDir; d.postgres != nil && exists(filepath.Join(data, "PG_VERSION")) {
+	if data := d.n.opt.Postgres.DataDir; d.postgres != nil && fsinfo.HasEntry(filepath.Join(data, "PG_VERSION")) {
 		// The other site reads the key-value store from a file in the data directory.
 		if err := follow.PublishStore(data, store); err != nil {
 			return err
@@ -211,7 +212,7 @@ func (d *demotion) publishStore(ctx context.Context) {
 		case <-n.pulse.After(storeCopyInterval):
 		}
 		// After a promotion, the file has the only copy until the founder has put its keys.
-		if s := n.fsm.State(); s == nil || s.Phase == cluster.PhaseBlank || !n.pg.Running() || exists(n.restoredStoreFile()) {
+		if s := n.fsm.State(); s == nil || s.Phase == cluster.PhaseBlank || !n.pg.Running() || fsinfo.HasEntry(n.restoredStoreFile()) {
 			continue
 		}
 		var store []byte

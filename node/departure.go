@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/data/kit"
@@ -66,7 +67,7 @@ func (l leaving) home() (*origin.Origin, error) {
 func (l leaving) Withdraw() bool {
 	o := &l.n.opt
 	hasOldData := o.Old.Adopt != "" || o.Old.Waits != ""
-	hasBegun := o.Old.Member || o.Old.Left || exists(filepath.Join(o.Postgres.DataDir, "PG_VERSION")) || exists(l.n.raftDir())
+	hasBegun := o.Old.Member || o.Old.Left || fsinfo.HasEntry(filepath.Join(o.Postgres.DataDir, "PG_VERSION")) || fsinfo.HasEntry(l.n.raftDir())
 	if o.Config.AdoptFrom == "" || !hasOldData || hasBegun {
 		return false
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/config/certs"
 	"github.com/pgquorum/pgquorum/follow"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/node/archive"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/raft"
@@ -87,7 +88,7 @@ func (n *node) openFollower(p *pgctl.Postgres) (err error) {
 	// Two sources of the first data conflict only on a volume that has never been a member's. demotion.last is set if
 	// its last cluster has ended.
 	if address != "" && (cfg.Restore != "" || cfg.Adopt) && !raft.Exists(n.raftDir()) && n.demotion.last == nil {
-		if cfg.Adopt || exists(filepath.Join(n.opt.Postgres.StateDir, follow.RecordFile)) {
+		if cfg.Adopt || fsinfo.HasEntry(filepath.Join(n.opt.Postgres.StateDir, follow.RecordFile)) {
 			return errTwoOrigins
 		}
 		n.log.Warn("PGQUORUM_FOLLOW is ignored, because PGQUORUM_RESTORE is set: this cluster will take writes")

@@ -26,6 +26,7 @@ import (
 	"github.com/pgquorum/pgquorum/config/secrets"
 	"github.com/pgquorum/pgquorum/follow"
 	"github.com/pgquorum/pgquorum/gateway"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/logqueue"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/internal/proc"
@@ -249,7 +250,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 		return exitFailure, err
 	}
 	// A volume is excluded if `pgquorum recover` has continued its cluster without it.
-	why, err := n.files.exclusionReason(exists(filepath.Join(n.opt.Postgres.DataDir, "PG_VERSION")))
+	why, err := n.files.exclusionReason(fsinfo.HasEntry(filepath.Join(n.opt.Postgres.DataDir, "PG_VERSION")))
 	if err != nil {
 		return exitFailure, err
 	}

@@ -205,11 +205,6 @@ func (s *stateFiles) genesis() (genesisFile, error) {
 	return g, s.read("genesis.json", &g)
 }
 
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
-}
-
 // genesisFile makes a node part of a cluster.
 type genesisFile struct {
 	ClusterID string          `json:"cluster_id"`

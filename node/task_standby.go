@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
@@ -86,7 +87,7 @@ func (s *localServer) setUpstreamEarly(ctx context.Context, t agent.Task) {
 	// A start that falls back to the last good configuration runs another postmaster, whose upstream is a dummy again.
 	served := 0 // the PID of the postmaster that was last given the upstream
 	for pace := poll.Begin(2 * time.Millisecond); pace.Next(ctx); {
-		if pid := s.pg.Pid(); pid != 0 && pid != served && exists(pidFile) && ctx.Err() == nil {
+		if pid := s.pg.Pid(); pid != 0 && pid != served && fsinfo.HasEntry(pidFile) && ctx.Err() == nil {
 			served = pid
 			if err := s.pg.SetUpstream(t.Host, t.Port, t.App); err != nil {
 				s.n.log.Warn("set the upstream of a new clone", "err", err)
@@ -167,7 +168,7 @@ func (s *localServer) watchFlush(ctx context.Context, t agent.Task) error {
 	var hint poll.Hint
 	history := filepath.Join(s.n.opt.Postgres.DataDir, "pg_wal", wal.HistoryName(t.Timeline)) // a receiver fetches it before it streams
 	for pace := poll.Begin(2 * time.Millisecond); pace.Next(ctx); {
-		if !hint.Due(t.Timeline == 1 || exists(history)) { // Postgres is asked less often while streaming is unlikely
+		if !hint.Due(t.Timeline == 1 || fsinfo.HasEntry(history)) { // Postgres is asked less often while streaming is unlikely
 			continue
 		}
 		rec, err := s.pg.ReceiverStatus(ctx)

@@ -16,6 +16,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/libpq"
 	"github.com/pgquorum/pgquorum/internal/proc"
 	"github.com/pgquorum/pgquorum/pgctl/data/initdb"
@@ -249,7 +250,7 @@ func (p *Postgres) Prepare(ctx context.Context) error {
 }
 
 func (p *Postgres) prepare(ctx context.Context) error {
-	if exists(p.dataFile("standby.signal")) || exists(p.dataFile("recovery.signal")) {
+	if fsinfo.HasEntry(p.dataFile("standby.signal")) || fsinfo.HasEntry(p.dataFile("recovery.signal")) {
 		return errors.New("it belongs to a standby: promote it, or take the primary's")
 	}
 	if err := p.clearLeftovers(); err != nil {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/proc"
 	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 )
@@ -111,8 +112,8 @@ func TestOldDataDeletedForSpace(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 		}
 		stored, err := p.dir.Plan()
-		if exists(table) == c.gone || exists(plan.Clone) || plan.Garbage != c.gone || stored.Garbage != c.gone || err != nil {
-			t.Errorf("%s: the old data exists: %t; the plan: %+v (%v)", what, exists(table), stored, err)
+		if fsinfo.HasEntry(table) == c.gone || fsinfo.HasEntry(plan.Clone) || plan.Garbage != c.gone || stored.Garbage != c.gone || err != nil {
+			t.Errorf("%s: the old data exists: %t; the plan: %+v (%v)", what, fsinfo.HasEntry(table), stored, err)
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/proc"
 	"github.com/pgquorum/pgquorum/internal/procfs"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
@@ -138,7 +139,7 @@ const catchUpQuiet = 5 * time.Minute
 // the next one when it has replayed what it has. A receiver whose socket is never empty may end only on a full disk.
 func (p *Postgres) paceReceiver(s *server) {
 	marker := filepath.Join(p.opt.DataDir, "pg_wal", wal.NeedsFile)
-	if !exists(marker) {
+	if !fsinfo.HasEntry(marker) {
 		return
 	}
 	var most int64 // the most free space since the receiver was last ended

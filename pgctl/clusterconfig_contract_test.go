@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 	"github.com/pgquorum/pgquorum/pgformat/confsync"
@@ -201,7 +202,7 @@ func TestContractConfigAfterCrash(t *testing.T) {
 	l.must(err)
 	l.must(os.WriteFile(l.n.dataFile(datadir.RestoredConfigFile), target, 0o600))
 	l.must(l.n.config.ApplyRestored())
-	if s := l.n.config.UserSettings(); s["work_mem"] != "8MB" || s["jit"] != "" || exists(l.n.dataFile(datadir.RestoredConfigFile)) {
+	if s := l.n.config.UserSettings(); s["work_mem"] != "8MB" || s["jit"] != "" || fsinfo.HasEntry(l.n.dataFile(datadir.RestoredConfigFile)) {
 		t.Errorf("restored: work_mem = %s, jit = %s", s["work_mem"], s["jit"])
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/collate"
 	"github.com/pgquorum/pgquorum/pgctl/data/hacleanup"
 	"github.com/pgquorum/pgquorum/pgctl/data/kit"
@@ -42,7 +43,7 @@ func (p *Postgres) missingLibraries(set map[string]string) string {
 	if lib == "" || set["dynamic_library_path"] != "" { // Postgres itself will report it
 		return ""
 	}
-	return hacleanup.MissingLibraries(set["shared_preload_libraries"], func(name string) bool { return exists(filepath.Join(lib, name+".so")) })
+	return hacleanup.MissingLibraries(set["shared_preload_libraries"], func(name string) bool { return fsinfo.Resolves(filepath.Join(lib, name+".so")) })
 }
 
 // compareLimit bounds the comparison of versions. Checking indexes may take much longer.

@@ -5,6 +5,7 @@ package pgctl
 import (
 	"context"
 
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/replication/upstream"
 	"github.com/pgquorum/pgquorum/pgctl/server/gate"
 	"github.com/pgquorum/pgquorum/pgctl/server/pgconfig"
@@ -103,7 +104,7 @@ func (p *Postgres) runningGate() (*gate.Gate, int, error) {
 	// Spares are idle backends that gateways have opened ahead of a promotion, and that closing the gate leaves alone.
 	return gate.New(gate.Options{
 		HBAFile: p.confFile("pg_hba.conf"), Socket: upstream.SocketPath(dir, port),
-		LocalRole: conf.LocalRole, ReplicationRole: p.opt.ReplUser, ClusterName: s.clusterName, Standby: exists(p.dataFile("standby.signal")),
+		LocalRole: conf.LocalRole, ReplicationRole: p.opt.ReplUser, ClusterName: s.clusterName, Standby: fsinfo.HasEntry(p.dataFile("standby.signal")),
 		Doubt: p.doubt(), Spares: p.opt.Spares,
 	}), s.child.Pid(), nil
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
@@ -91,7 +92,7 @@ func (p *Postgres) Disk(_ context.Context) (Disk, error) {
 		}
 		return d, err
 	}
-	d.Kind, d.Standby = Present, exists(p.dataFile("standby.signal"))
+	d.Kind, d.Standby = Present, fsinfo.HasEntry(p.dataFile("standby.signal"))
 	if d.Highest, err = p.dir.HighestTimeline(); err != nil {
 		return d, err
 	}
@@ -100,7 +101,7 @@ func (p *Postgres) Disk(_ context.Context) (Disk, error) {
 	}
 	// A server that ran as a standby has written nothing of its own. The marker says that two servers ran at once.
 	// It is a file that a node leaves when it finds another postmaster on its data (foreign.go).
-	d.Outside = (d.Outside && !d.Standby) || exists(p.dataFile(foreignWriteMarker))
+	d.Outside = (d.Outside && !d.Standby) || fsinfo.HasEntry(p.dataFile(foreignWriteMarker))
 	d.Why, err = p.missingTablespace()
 	if d.Why != "" {
 		d.Kind = Incomplete

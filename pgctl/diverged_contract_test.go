@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/replication/discarded"
 	"github.com/pgquorum/pgquorum/pgformat/pgmajors"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
@@ -60,7 +61,7 @@ func TestContractDiscarded(t *testing.T) {
 	w.execIn(a, "shop", "eve", "CREATE TABLE short (x int); INSERT INTO short VALUES (1); DROP TABLE short")
 	w.sql(a, "CREATE TABLE other AS SELECT 1 AS x")
 	w.execIn(a, option, "postgres", "CREATE TABLE t AS SELECT 1 AS x")
-	if w.execIn(a, "shop", "postgres", "SELECT count(*) FROM orders WHERE id < 0"); !exists(mark) {
+	if w.execIn(a, "shop", "postgres", "SELECT count(*) FROM orders WHERE id < 0"); !fsinfo.HasEntry(mark) {
 		t.Fatal("a superuser's query does not trigger the trap: this test would find nothing")
 	}
 	w.must(os.Remove(mark))
@@ -78,7 +79,7 @@ func TestContractDiscarded(t *testing.T) {
 	if text, err := os.ReadFile(mark); err == nil {
 		t.Errorf("a user's function ran as %s", text)
 	}
-	if exists("/tmp/written") {
+	if fsinfo.HasEntry("/tmp/written") {
 		t.Error("the name of a database was an option")
 	}
 	all := a.Discarded()

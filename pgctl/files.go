@@ -3,7 +3,6 @@
 package pgctl
 
 import (
-	"os"
 	"path/filepath"
 	"sync"
 
@@ -25,9 +24,4 @@ func (w *fileWriter) save(path string, data []byte) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return durable.WriteFile(path, data)
-}
-
-func exists(path string) bool {
-	_, err := os.Lstat(path)
-	return err == nil
 }

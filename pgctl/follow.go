@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/data/hacleanup"
 	"github.com/pgquorum/pgquorum/pgctl/replication/pgremote"
@@ -84,7 +85,7 @@ func (c SourceCopy) BecomeStandby(ctx context.Context, lastPrimary bool) error {
 	if _, err := hacleanup.DropSlots(p.opt.DataDir, func(name string) bool { return !strings.HasPrefix(name, cluster.FollowSlotPrefix) }); err != nil {
 		return err
 	}
-	if exists(p.dataFile("standby.signal")) {
+	if fsinfo.HasEntry(p.dataFile("standby.signal")) {
 		return nil
 	}
 	if lastPrimary {
@@ -179,7 +180,7 @@ const followerGrace = time.Second
 // followerSenders returns the WAL senders of standby clusters. Those need the shutdown checkpoint to be promoted without
 // doubt (PROTOCOL 23.5).
 func (p *Postgres) followerSenders(ctx context.Context) (pids []int) {
-	if exists(p.dataFile("standby.signal")) {
+	if fsinfo.HasEntry(p.dataFile("standby.signal")) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, followerGrace)
@@ -259,7 +260,7 @@ func (p *Postgres) endRecovery(ctx context.Context) error {
 		return err
 	}
 	// Postgres removes the signal file before the checkpoint with which the new timeline begins.
-	if !exists(p.dataFile("standby.signal")) && !exists(p.dataFile("recovery.signal")) && c.MinRecoveryPoint == 0 {
+	if !fsinfo.HasEntry(p.dataFile("standby.signal")) && !fsinfo.HasEntry(p.dataFile("recovery.signal")) && c.MinRecoveryPoint == 0 {
 		return nil
 	}
 	if err := p.writer.save(p.dataFile("recovery.signal"), nil); err != nil {

@@ -11,6 +11,8 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // Two servers that write to one data directory corrupt it. Postgres prevents that by the PID in postmaster.pid, which
@@ -55,7 +57,7 @@ func (p *Postgres) checkNoForeignPostmaster() error {
 		return nil //nolint:nilerr // without that file no server runs
 	}
 	outside, err := p.startedExternally()
-	if outside || exists(p.dataFile(foreignWriteMarker)) {
+	if outside || fsinfo.HasEntry(p.dataFile(foreignWriteMarker)) {
 		return fmt.Errorf("another server runs on this volume: stop its container. If it was killed, delete %s", path)
 	}
 	return err

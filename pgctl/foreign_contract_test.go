@@ -7,6 +7,8 @@ package pgctl
 import (
 	"os"
 	"testing"
+
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // TestContractForeignPostmaster: an official image that is started on the volume of a running server replaces its pid
@@ -24,7 +26,7 @@ func TestContractForeignPostmaster(t *testing.T) {
 	}
 	<-n.Exits()
 	w.must(n.Gone(w.ctx))
-	if err := n.Start(w.ctx, StartSpec{}); err == nil || !exists(pid) {
+	if err := n.Start(w.ctx, StartSpec{}); err == nil || !fsinfo.HasEntry(pid) {
 		t.Fatalf("it starts beside another server: %v", err)
 	}
 	w.must(os.Remove(pid))

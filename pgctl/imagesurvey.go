@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/hacleanup"
 	"github.com/pgquorum/pgquorum/pgctl/data/kit"
 	"github.com/pgquorum/pgquorum/pgctl/replication/pgremote"
@@ -39,7 +40,7 @@ func (p *Postgres) SurveyImage(ctx context.Context, of pgremote.Survey) (pgremot
 	}
 	if lib := kit.LibDir(p.opt.BinDir); lib != "" {
 		preload := cmp.Or(p.config.UserSettings()["shared_preload_libraries"], of.Libraries)
-		here.MissingLibraries = hacleanup.MissingLibraries(preload, func(name string) bool { return exists(filepath.Join(lib, name+".so")) })
+		here.MissingLibraries = hacleanup.MissingLibraries(preload, func(name string) bool { return fsinfo.Resolves(filepath.Join(lib, name+".so")) })
 	}
 	var script strings.Builder
 	script.WriteString("SELECT 'pgquorum extension ' || name FROM pg_available_extensions\n")

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/procfs"
 	"github.com/pgquorum/pgquorum/pgctl/replication/discarded"
 	"github.com/pgquorum/pgquorum/pgctl/replication/upstream"
@@ -238,7 +239,7 @@ func failOver(w *testCluster, a, b *node, id cluster.SystemID) {
 	go func() {
 		started <- a.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings(), GateClosed: true})
 	}()
-	w.waitFor("a has begun to start", func() bool { return a.Running() && exists(a.dataFile("postmaster.pid")) })
+	w.waitFor("a has begun to start", func() bool { return a.Running() && fsinfo.HasEntry(a.dataFile("postmaster.pid")) })
 	w.must(a.SetUpstream("127.0.0.1", b.port, "a.e2")) // it needs the end of that WAL
 	w.must(<-started)
 	w.awaitStreaming(a, b, "a.e2")

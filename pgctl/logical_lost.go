@@ -14,6 +14,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/replication/slotguard"
 	"github.com/pgquorum/pgquorum/pgctl/replication/slots"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
@@ -78,7 +79,7 @@ func (s slotServer) List(ctx context.Context) (slotguard.Listing, error) {
 		case slots.CopiesTable(name):
 		case isLogical:
 			l.Slots[name] = slotguard.Logical
-		case isUnused && exists(s.marker(name)):
+		case isUnused && fsinfo.HasEntry(s.marker(name)):
 			l.Slots[name] = slotguard.Placeholder
 		case isUnused:
 			l.Slots[name] = slotguard.Unused

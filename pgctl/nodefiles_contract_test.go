@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // TestContractOwnFiles: pg_rewind and pg_basebackup bring the database, and leave the node's files and links alone
@@ -45,12 +47,12 @@ func TestContractOwnFiles(t *testing.T) {
 				t.Errorf("after the %s, %s has %d bytes and had %d: %v", after, name, len(got), len(want), err)
 			}
 		}
-		if target, err := os.Readlink(c.dataFile("pg_hba.conf")); target != linked || exists(c.dataFile("log/b.log")) {
+		if target, err := os.Readlink(c.dataFile("pg_hba.conf")); target != linked || fsinfo.HasEntry(c.dataFile("log/b.log")) {
 			t.Errorf("after the %s the link leads to %q (%v), or the source's log is here", after, target, err)
 		}
 		started := make(chan error, 1)
 		go func() { started <- c.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}) }()
-		w.waitFor("c has begun to start", func() bool { return c.Running() && exists(c.dataFile("postmaster.pid")) })
+		w.waitFor("c has begun to start", func() bool { return c.Running() && fsinfo.HasEntry(c.dataFile("postmaster.pid")) })
 		w.must(c.SetUpstream("127.0.0.1", b.port, "c."+after))
 		w.must(<-started)
 		w.awaitStreaming(c, b, "c."+after)

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"sync/atomic"
 
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
@@ -81,7 +82,7 @@ func (p *Postgres) ReloadCertificate() error {
 		return ErrBusy
 	}
 	defer p.lifecycleMu.Unlock()
-	if !p.Running() || !exists(p.dataFile("postmaster.pid")) { // before it has that file, a SIGHUP could kill it
+	if !p.Running() || !fsinfo.HasEntry(p.dataFile("postmaster.pid")) { // before it has that file, a SIGHUP could kill it
 		return ErrBusy
 	}
 	err := p.config.WriteCertificate(c.certificate())

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/kit"
 	"github.com/pgquorum/pgquorum/pgformat/pgmajors"
 )
@@ -65,7 +66,7 @@ func TestContractNewerImage(t *testing.T) {
 	b := again("b", 0xb)
 	w.ensureSlots(a, activeMember(0xb))
 	w.must(b.Clone(w.ctx, a.source(), d.Control.SystemID, nil))
-	if exists(b.dataFile(kit.Link)) {
+	if fsinfo.HasEntry(b.dataFile(kit.Link)) {
 		t.Error("the copy has the link to the kits of its source")
 	}
 	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))

@@ -18,6 +18,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/replication/basebackup"
 	"github.com/pgquorum/pgquorum/pgctl/replication/rewindrelay"
 	"github.com/pgquorum/pgquorum/tools/needs"
@@ -71,7 +72,7 @@ func TestContractRepairWithoutSlots(t *testing.T) {
 
 	started := make(chan error, 1)
 	go func() { started <- c.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}) }()
-	w.waitFor("c has begun to start", func() bool { return c.Running() && exists(c.dataFile("postmaster.pid")) })
+	w.waitFor("c has begun to start", func() bool { return c.Running() && fsinfo.HasEntry(c.dataFile("postmaster.pid")) })
 	w.follow(c, b, "c.e2")
 	w.must(<-started)
 	if got := w.sql(c, "SELECT count(*) FROM won")[0][0]; got != "50000" {

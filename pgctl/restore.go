@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/proc"
 	"github.com/pgquorum/pgquorum/pgctl/data/restored"
 	"github.com/pgquorum/pgquorum/pgformat/pgmajors"
@@ -134,7 +135,7 @@ func (p *Postgres) moveWAL() error {
 		return fmt.Errorf("%s (POSTGRES_INITDB_WALDIR) is not empty: it has %s", to, entries[0].Name())
 	}
 	for _, dir := range []string{"archive_status", "summaries"} {
-		if exists(filepath.Join(from, dir)) {
+		if fsinfo.HasEntry(filepath.Join(from, dir)) {
 			if err := os.MkdirAll(filepath.Join(to, dir), 0o700); err != nil {
 				return err
 			}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 	"github.com/pgquorum/pgquorum/tools/needs"
 )
@@ -52,7 +53,7 @@ func TestContractRewindOmitsSharedWAL(t *testing.T) {
 	if after, err := os.Stat(a.dataFile(shared[2])); err != nil || !after.ModTime().Equal(before.ModTime()) {
 		t.Errorf("%s was copied or deleted: %v", shared[2], err)
 	}
-	if exists(a.dataFile(lacking)) {
+	if fsinfo.HasEntry(a.dataFile(lacking)) {
 		t.Errorf("%s is kept, although the source does not have it", lacking)
 	}
 	for _, name := range []string{short, shared[2], atFork} {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/proc"
 	"github.com/pgquorum/pgquorum/pgctl/server/logfilter"
 	"github.com/pgquorum/pgquorum/pgctl/server/pgconfig"
@@ -281,7 +282,7 @@ func (p *Postgres) connectAnyDatabase(ctx context.Context, params map[string]str
 		case databaseGone(err), errors.Is(err, errLoginsBlocked) && db == mainDB:
 			p.databases.demote(db, err) // later logins try it last
 		case errors.Is(err, errLoginsBlocked):
-		case errors.Is(err, context.DeadlineExceeded) && db == mainDB && exists(p.dataFile("standby.signal")):
+		case errors.Is(err, context.DeadlineExceeded) && db == mainDB && fsinfo.HasEntry(p.dataFile("standby.signal")):
 			p.databases.demote(db, err) // replay may hold a catalog lock there until more WAL arrives
 			return nil, err
 		default:

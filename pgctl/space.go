@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // Space reports the disk space of the WAL volume.
@@ -26,14 +27,14 @@ func (p *Postgres) DropBallast() error { return p.dir.DropBallast() }
 func freeSpace(dirs []string) (free int64, err error) {
 	seen := map[uint64]bool{}
 	for _, dir := range dirs {
-		var st syscall.Statfs_t
+		volume, errSpace := fsinfo.SpaceAt(dir)
 		info, err := os.Stat(dir)
-		if err = errors.Join(err, syscall.Statfs(dir, &st)); err != nil {
+		if err = errors.Join(err, errSpace); err != nil {
 			return 0, fmt.Errorf("read the free space: %w", err)
 		}
 		if dev := info.Sys().(*syscall.Stat_t).Dev; !seen[dev] {
 			seen[dev] = true
-			free += int64(st.Bavail) * st.Bsize
+			free += volume.Free
 		}
 	}
 	return free, nil

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/kit"
 	"github.com/pgquorum/pgquorum/pgctl/upgrade/indexcheck"
 	"github.com/pgquorum/pgquorum/pgctl/upgrade/versions"
@@ -63,7 +64,7 @@ func (p *Postgres) mayHaveExtension(names []string) bool {
 	if share == "" || p.config.UserSettings()["extension_control_path"] != "" {
 		return true
 	}
-	return slices.ContainsFunc(names, func(name string) bool { return exists(filepath.Join(share, "extension", name+".control")) })
+	return slices.ContainsFunc(names, func(name string) bool { return fsinfo.Resolves(filepath.Join(share, "extension", name+".control")) })
 }
 
 // isUnusableDatabase reports whether an error shows that nobody can log in to a database, or that its catalogs are damaged.

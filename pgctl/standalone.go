@@ -15,6 +15,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/adopted"
 	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/data/hacleanup"
@@ -96,7 +97,7 @@ func (s Standalone) EnableChecksums(ctx context.Context, progress func(string)) 
 
 // checksumObstacle returns why pg_checksums must not write to this data, which may be the only copy.
 func checksumObstacle(ctx context.Context, dir string, c wal.Control, progress func(read int64)) error {
-	if c.State != wal.StateShutDown || exists(filepath.Join(dir, "backup_label")) {
+	if c.State != wal.StateShutDown || fsinfo.HasEntry(filepath.Join(dir, "backup_label")) {
 		return errors.New("the data had yet to be recovered, as a base backup has")
 	}
 	d, err := pages.Open(dir)

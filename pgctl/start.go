@@ -12,6 +12,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/internal/proc"
 	"github.com/pgquorum/pgquorum/internal/procfs"
@@ -149,7 +150,7 @@ func (p *Postgres) prepareStart(spec StartSpec) error {
 	if err := durable.Remove(stale...); err != nil {
 		return err
 	}
-	if spec.Recovery && !exists(p.dataFile("standby.signal")) {
+	if spec.Recovery && !fsinfo.HasEntry(p.dataFile("standby.signal")) {
 		if err := p.writer.save(p.dataFile("standby.signal"), nil); err != nil {
 			return err
 		}

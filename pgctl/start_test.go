@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/data/tablespace"
 	"github.com/pgquorum/pgquorum/pgctl/upgrade/indexcheck"
@@ -64,7 +65,7 @@ func TestSourceSettingsAreNotUsed(t *testing.T) {
 	if err := p.prepareStart(StartSpec{Recovery: true, Settings: StandbySettings()}); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "pg_control") {
 		t.Fatal(err)
 	}
-	if !exists(p.stateFile("replayed")) {
+	if !fsinfo.HasEntry(p.stateFile("replayed")) {
 		t.Error("nothing records that the volume has been a standby (PROTOCOL 8.6.a)")
 	}
 	text, err := os.ReadFile(p.dataFile("postgresql.auto.conf"))
@@ -75,7 +76,7 @@ func TestSourceSettingsAreNotUsed(t *testing.T) {
 	if err != nil || !strings.Contains(string(managed), "service=pgquorum") || !strings.Contains(string(managed), conf.PlaceholderStandby) {
 		t.Errorf("managed settings: %s %v", managed, err)
 	}
-	if !p.Parked() || !exists(p.dataFile("standby.signal")) {
+	if !p.Parked() || !fsinfo.HasEntry(p.dataFile("standby.signal")) {
 		t.Error("not parked, or not in recovery")
 	}
 	for _, name := range []string{"config_file=" + p.confFile("postgresql.conf"), "hba_file=" + p.confFile("pg_hba.conf")} {

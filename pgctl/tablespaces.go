@@ -6,6 +6,7 @@ import (
 	"context"
 	"sync"
 
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/tablespace"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
@@ -48,11 +49,11 @@ func (p *Postgres) WatchTablespaces(ctx context.Context, report func(tablespace.
 			return
 		}
 		defer p.lifecycleMu.Unlock()
-		if !exists(p.dataFile("global/pg_control")) { // there is no data, or pg_upgrade has used it up
+		if !fsinfo.HasEntry(p.dataFile("global/pg_control")) { // there is no data, or pg_upgrade has used it up
 			report(tablespace.Inspection{}, nil)
 			return
 		}
-		if err := p.prepareTablespaces(exists(p.dataFile("standby.signal"))); err != nil {
+		if err := p.prepareTablespaces(fsinfo.HasEntry(p.dataFile("standby.signal"))); err != nil {
 			// Unfit means that a standby must not run with these directories.
 			report(tablespace.Inspection{Trouble: err.Error(), Unfit: true}, nil)
 			return

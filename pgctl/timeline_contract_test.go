@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgformat/guc"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 	"github.com/pgquorum/pgquorum/tools/needs"
@@ -321,7 +322,7 @@ func TestContractRewindKeepsItsWAL(t *testing.T) {
 	src.Fork.LSN = elected.Position.LSN
 	w.must(a.Rewind(w.ctx, src, RewindTarget{SystemID: c.SystemID, Timeline: 3}))
 	rewound, err := wal.ReadControl(a.opt.DataDir)
-	if err != nil || !exists(a.dataFile(needed)) {
+	if err != nil || !fsinfo.HasEntry(a.dataFile(needed)) {
 		t.Fatalf("%s is gone: %v", needed, err)
 	}
 	w.must(os.Truncate(a.dataFile(needed), 0))

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
@@ -29,7 +30,7 @@ func TestResumeInstall(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 { // then nothing is left to do
-		if err := p.ResumeInstall(); err != nil || !exists(p.dataFile("global/pg_control")) || exists(plan.Clone) {
+		if err := p.ResumeInstall(); err != nil || !fsinfo.HasEntry(p.dataFile("global/pg_control")) || fsinfo.HasEntry(plan.Clone) {
 			t.Fatalf("the upgraded data is not in place: %v", err)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/proc"
 	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
@@ -135,8 +136,8 @@ func TestInterruptedUpgrade(t *testing.T) {
 		if err := errors.Join(err, p.Recover(t.Context())); err != nil {
 			t.Fatal(err)
 		}
-		if got, _ := filepath.Glob(p.opt.DataDir + ".*"); !slices.Equal(got, want) || !exists(table) {
-			t.Errorf("complete %t: beside the data there are %q, want %q; the table is there: %t", complete, got, want, exists(table))
+		if got, _ := filepath.Glob(p.opt.DataDir + ".*"); !slices.Equal(got, want) || !fsinfo.HasEntry(table) {
+			t.Errorf("complete %t: beside the data there are %q, want %q; the table is there: %t", complete, got, want, fsinfo.HasEntry(table))
 		}
 	}
 }

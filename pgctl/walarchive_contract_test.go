@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 	"github.com/pgquorum/pgquorum/pgctl/replication/walarchive"
@@ -173,7 +174,7 @@ func (a *archiveCluster) checkRestore() {
 
 // awaitArchived waits for a file without a pass, so that no standby learns of it.
 func (a *archiveCluster) awaitArchived(name string) {
-	a.waitFor(name+" is archived", func() bool { return exists(a.nodes[0].dataFile("pg_wal/archive_status/" + name + ".done")) })
+	a.waitFor(name+" is archived", func() bool { return fsinfo.HasEntry(a.nodes[0].dataFile("pg_wal/archive_status/" + name + ".done")) })
 }
 
 // TestContractArchiveAfterFailover: the primary dies with one segment archived that no standby knows about, and with
@@ -216,7 +217,7 @@ func TestContractArchiveAfterFailover(t *testing.T) {
 				return a.sql(a.nodes[0], "SELECT failed_count > 1 FROM pg_stat_archiver")[0][0] == "t"
 			})
 			a.repairArchive()
-			if exists(filepath.Join(a.share, unarchived)) {
+			if fsinfo.HasEntry(filepath.Join(a.share, unarchived)) {
 				t.Fatalf("%s was archived: there is no gap to fill", unarchived)
 			}
 			a.awaitComplete()
@@ -229,7 +230,7 @@ func TestContractArchiveAfterFailover(t *testing.T) {
 			}
 			a.awaitComplete()
 			a.must(a.nodes[0].Checkpoint(a.ctx))
-			if exists(a.nodes[0].dataFile("pg_wal/" + unarchived)) {
+			if fsinfo.HasEntry(a.nodes[0].dataFile("pg_wal/" + unarchived)) {
 				t.Errorf("%s is archived, and still kept", unarchived)
 			}
 		})
@@ -282,7 +283,7 @@ func TestContractArchiveOfAClone(t *testing.T) {
 			a.maintainOnce()
 			a.failOver(3)
 			a.repairArchive()
-			if exists(clone.dataFile("pg_wal/"+unarchived)) || exists(filepath.Join(a.share, unarchived)) {
+			if fsinfo.HasEntry(clone.dataFile("pg_wal/"+unarchived)) || fsinfo.HasEntry(filepath.Join(a.share, unarchived)) {
 				t.Fatalf("%s is not missing", unarchived)
 			}
 			a.awaitComplete()
@@ -308,7 +309,10 @@ func TestContractArchiveAlways(t *testing.T) {
 	last := a.write()
 	a.awaitComplete()
 	for _, n := range a.nodes {
-		a.waitFor(n.name+" is done with "+last, func() bool { a.maintainOnce(); return exists(n.dataFile("pg_wal/archive_status/" + last + ".done")) })
+		a.waitFor(n.name+" is done with "+last, func() bool {
+			a.maintainOnce()
+			return fsinfo.HasEntry(n.dataFile("pg_wal/archive_status/" + last + ".done"))
+		})
 	}
 	a.checkRestore()
 }

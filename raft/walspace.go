@@ -5,7 +5,8 @@ package raft
 import (
 	"errors"
 	"fmt"
-	"syscall"
+
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // A full disk must not stop raft for longer than it lasts. etcd's write-ahead log creates its next segment file in the
@@ -14,11 +15,11 @@ import (
 
 // diskIsFull reports whether the log's next segment may not fit into dir. It is a variable for tests.
 var diskIsFull = func(dir string) bool {
-	var vol syscall.Statfs_t
-	if syscall.Statfs(dir, &vol) != nil {
+	vol, err := fsinfo.SpaceAt(dir)
+	if err != nil {
 		return false
 	}
-	return (vol.Blocks != 0 && vol.Bavail*uint64(max(vol.Frsize, 1)) < 2*segmentBytes) || (vol.Files != 0 && vol.Ffree < 2)
+	return (vol.Size != 0 && uint64(vol.Free) < 2*segmentBytes) || (vol.Inodes != 0 && vol.FreeInodes < 2)
 }
 
 // allocationSaves is for how many heartbeats after a write the log may still be allocating its next segment.

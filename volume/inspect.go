@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/kit"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
@@ -65,7 +66,7 @@ func inspect(a Request, mounts []Mount, home string) (Facts, error) {
 		}
 		state := filepath.Join(path, stateName) // pointless but harmless if path is a data directory
 		for _, state := range []string{state, filepath.Join(filepath.Dir(path), stateName), a.StateDir} {
-			if _, err := os.Stat(filepath.Join(state, identityFile)); err == nil && !slices.Contains(f.States, state) {
+			if fsinfo.Resolves(filepath.Join(state, identityFile)) && !slices.Contains(f.States, state) {
 				f.States = append(f.States, state)
 				f.readStateDir(state)
 				if used := f.Used[state]; used != "" && !slices.Contains(candidates, used) {

@@ -16,6 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/cgroup"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
@@ -82,14 +83,11 @@ const (
 
 // diskSpace returns the free space and size of a file system. A missing path counts as its nearest existing parent.
 func diskSpace(path string) (free, size uint64, err error) {
-	var st syscall.Statfs_t
-	for err = syscall.Statfs(path, &st); errors.Is(err, syscall.ENOENT) && path != filepath.Dir(path); err = syscall.Statfs(path, &st) {
-		path = filepath.Dir(path)
+	space, err := fsinfo.SpaceAt(path)
+	if errors.Is(err, syscall.ENOENT) && path != filepath.Dir(path) {
+		return diskSpace(filepath.Dir(path))
 	}
-	if err != nil {
-		return 0, 0, fmt.Errorf("%s: %w", path, err)
-	}
-	return st.Bavail * uint64(st.Bsize), st.Blocks * uint64(st.Bsize), nil //nolint:gosec // never negative
+	return uint64(space.Free), uint64(space.Size), err
 }
 
 // checkDisk checks the data directory and pg_wal, which may be on another disk.

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // A directory must behave like an object store, although several nodes write to it and any may crash. So an object is
@@ -190,7 +192,7 @@ func makeDirs(top, path string) error {
 	if path == top {
 		return nil
 	}
-	if _, err := os.Lstat(path); err == nil {
+	if fsinfo.HasEntry(path) {
 		return nil
 	}
 	if err := makeDirs(top, filepath.Dir(path)); err != nil {

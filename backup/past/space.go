@@ -6,20 +6,20 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
-	"syscall"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/progress"
 )
 
 // checkSpace fails unless bytes fit into dir, and leave a node on that volume enough to go on.
 func checkSpace(dir string, bytes int64) error {
-	var volume syscall.Statfs_t
-	if err := syscall.Statfs(dir, &volume); err != nil {
-		return fmt.Errorf("measure the free space in %s: %w", dir, err)
+	volume, err := fsinfo.SpaceAt(dir)
+	if err != nil {
+		return fmt.Errorf("measure the free space: %w", err)
 	}
-	reserve := max(cluster.CloneReserve, min(int64(volume.Blocks)*volume.Frsize/8, 1<<30))
-	return checkFits(filepath.Dir(dir), int64(volume.Bavail)*volume.Frsize, bytes+reserve)
+	reserve := max(cluster.CloneReserve, min(volume.Size/8, 1<<30))
+	return checkFits(filepath.Dir(dir), volume.Free, bytes+reserve)
 }
 
 func checkFits(where string, free, needed int64) error {

@@ -15,6 +15,7 @@ import (
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/internal/bounded"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // Order is the path of a file with a recovery target, as in PGQUORUM_RESTORE_ONCE. The empty one is never pending.
@@ -54,8 +55,7 @@ func (o Order) Target() (string, error) {
 
 // Pending reports whether the order is still to be carried out.
 func (o Order) Pending() bool {
-	_, err := os.Lstat(string(o))
-	return err == nil
+	return fsinfo.HasEntry(string(o))
 }
 
 // Complete keeps the order from acting again. It may be repeated.

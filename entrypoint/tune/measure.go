@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/internal/cgroup"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgformat/guc"
 )
 
@@ -36,9 +37,8 @@ func measure() Container {
 	if unix.Sysinfo(&host) == nil {
 		c.Host = int64(host.Totalram) * int64(host.Unit)
 	}
-	var shm unix.Statfs_t
-	if unix.Statfs("/dev/shm", &shm) == nil {
-		c.Shm = int64(shm.Blocks) * int64(shm.Bsize) //nolint:unconvert // its type depends on the architecture
+	if shm, err := fsinfo.SpaceAt("/dev/shm"); err == nil {
+		c.Shm = shm.Size
 	}
 	return c
 }

@@ -3,7 +3,6 @@
 package archive
 
 import (
-	"os"
 	"path/filepath"
 
 	"github.com/pgquorum/pgquorum/backup"
@@ -12,6 +11,7 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/follow"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // BackupSettingMissing records on the volume whether backups are expected. It reports whether they are although PGQUORUM_BACKUP
@@ -22,18 +22,13 @@ func BackupSettingMissing(cfg *config.Config, stateDir, dataDir string) (lost bo
 	if cfg.BackupOff {
 		return false, durable.Remove(mark)
 	}
-	if exists(mark) {
+	if fsinfo.HasEntry(mark) {
 		return cfg.Backup == "", nil
 	}
-	if cfg.Backup == "" && !exists(filepath.Join(dataDir, "pg_replslot", cluster.ArchiveSlot)) { // version 0.1.0 leaves only the slot
+	if cfg.Backup == "" && !fsinfo.HasEntry(filepath.Join(dataDir, "pg_replslot", cluster.ArchiveSlot)) { // version 0.1.0 leaves only the slot
 		return false, nil
 	}
 	return cfg.Backup == "", durable.WriteFile(mark, nil)
-}
-
-func exists(path string) bool {
-	_, err := os.Lstat(path)
-	return err == nil
 }
 
 // CheckConfig rejects settings with which no backup could ever be taken or restored, or no source followed.

@@ -20,6 +20,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/mounts"
 	"github.com/pgquorum/pgquorum/internal/poll"
 )
@@ -77,7 +78,7 @@ func (c Clients) followPrimary(ctx context.Context, events <-chan struct{}) {
 		case <-events:
 		}
 		target := c.waitingSocket() // which can also say why a socket is missing
-		if node := c.Primary(); node != "" && exists(c.path(node, c.serverSocket())) {
+		if node := c.Primary(); node != "" && fsinfo.HasEntry(c.path(node, c.serverSocket())) {
 			target = c.path(node, c.serverSocket())
 		}
 		if target == linked {
@@ -91,14 +92,9 @@ func (c Clients) followPrimary(ctx context.Context, events <-chan struct{}) {
 	}
 }
 
-func exists(path string) bool {
-	_, err := os.Lstat(path)
-	return err == nil
-}
-
 func (c Clients) link(target string) error {
 	name := filepath.Join(c.SocketDir, c.serverSocket())
-	if exists(name + ".lock") {
+	if fsinfo.HasEntry(name + ".lock") {
 		return fmt.Errorf("%s belongs to a server: give the gateway a directory of its own", name)
 	}
 	_ = os.Remove(name + ".new") // left by a killed gateway; Symlink reports a failure

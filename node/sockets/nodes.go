@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // NameFile is the file in a node's socket directory that holds the node's name.
@@ -33,7 +34,7 @@ func (n Nodes) names() (names []cluster.NodeName) {
 
 // directoryOf returns the name of a node's directory, or the node's own name if it has none.
 func (n Nodes) directoryOf(node cluster.NodeName) cluster.NodeName {
-	if exists(filepath.Join(n.Dir, string(node))) {
+	if fsinfo.HasEntry(filepath.Join(n.Dir, string(node))) {
 		return node
 	}
 	for _, directory := range n.names() {
@@ -50,4 +51,4 @@ func (n Nodes) path(node cluster.NodeName, socket string) string {
 }
 
 // isMounted reports whether a node runs on this machine.
-func (n Nodes) isMounted(node cluster.NodeName) bool { return exists(n.path(node, "")) }
+func (n Nodes) isMounted(node cluster.NodeName) bool { return fsinfo.HasEntry(n.path(node, "")) }

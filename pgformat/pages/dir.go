@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
@@ -48,7 +49,7 @@ func Open(path string) (Dir, error) {
 	if c.BlockSize != Size || c.SegmentBlocks == 0 {
 		return Dir{}, fmt.Errorf("%w: they have %d bytes", ErrUnsupported, c.BlockSize)
 	}
-	if _, err := os.Stat(filepath.Join(path, "pg_tde")); err == nil {
+	if fsinfo.Resolves(filepath.Join(path, "pg_tde")) {
 		return Dir{}, fmt.Errorf("%w: pg_tde may have encrypted them", ErrUnsupported)
 	}
 	major, err := os.ReadFile(filepath.Join(path, "PG_VERSION"))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // A promotion takes the first timeline number that has no history file in pg_wal. Two standbys that are promoted from
@@ -119,7 +120,7 @@ func WriteStubs(dir string, own, next cluster.Timeline) error {
 	wrote := false
 	for t := own + 1; t < next; t++ {
 		path := filepath.Join(dir, HistoryName(t))
-		if _, err := os.Lstat(path); err == nil {
+		if fsinfo.HasEntry(path) {
 			continue
 		}
 		if err := writeAndRename(path, content); err != nil {
@@ -151,7 +152,7 @@ func WriteLineage(dir string, newest cluster.Timeline, before cluster.History) e
 // HasStubs reports whether WriteStubs has nothing to write.
 func HasStubs(dir string, own, next cluster.Timeline) bool {
 	for t := own + 1; t < next; t++ {
-		if _, err := os.Lstat(filepath.Join(dir, HistoryName(t))); err != nil {
+		if !fsinfo.HasEntry(filepath.Join(dir, HistoryName(t))) {
 			return false
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // A primary may die after sending only a part of a long record. The next timeline then forks off where that record
@@ -37,7 +38,7 @@ func ZeroPartialRecord(dir string, own cluster.Timeline, h cluster.History, segm
 	c := newChain(own, h)
 	for i, next := range c.timelines[1:] {
 		fork := cluster.HistoryEntry{Timeline: c.timelines[i], Switch: c.end(i)}
-		if _, err := os.Lstat(filepath.Join(dir, SegmentName(next, fork.Switch, segmentSize))); err == nil {
+		if fsinfo.HasEntry(filepath.Join(dir, SegmentName(next, fork.Switch, segmentSize))) {
 			continue
 		}
 		f, at, err := openPartialRecord(dir, fork, segmentSize, os.O_RDWR)

@@ -3,12 +3,12 @@
 package origin
 
 import (
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // When a cluster takes over a single server's data, that moves to another directory on the volume. If the old container
@@ -52,7 +52,7 @@ func Guard(dir, dataDir string, major int) error {
 	} {
 		path := filepath.Join(dir, f.name)
 		mayBeOutdated := wasGuarded && f.name == versionFile
-		if exists(path) && !mayBeOutdated {
+		if fsinfo.HasEntry(path) && !mayBeOutdated {
 			continue
 		}
 		if err := durable.WriteFile(path, []byte(f.text)); err != nil {
@@ -80,13 +80,10 @@ func RemoveOtherGuards(recorded string) error {
 }
 
 // Guarded reports whether dir has a guard in place of a database.
-func Guarded(dir string) bool { return exists(filepath.Join(dir, NoteFile)) && !hasDatabase(dir) }
+func Guarded(dir string) bool {
+	return fsinfo.HasEntry(filepath.Join(dir, NoteFile)) && !hasDatabase(dir)
+}
 
 func isGuardFile(name string) bool { return name == NoteFile || slices.Contains(replacedLast, name) }
 
-func hasDatabase(dir string) bool { return exists(filepath.Join(dir, "global")) }
-
-func exists(path string) bool {
-	_, err := os.Lstat(path)
-	return err == nil
-}
+func hasDatabase(dir string) bool { return fsinfo.HasEntry(filepath.Join(dir, "global")) }

@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // The official image's volume from version 18 on, its volume before that, and the version that changed it.
@@ -71,7 +72,7 @@ func MovedMount(dataDir string, isMountPoint func(string) bool) string {
 	for _, root := range []string{VolumeRoot, LegacyVolumeRoot} {
 		other := filepath.Join(root, NodeDir)
 		isOwn := resolved(other) == resolved(own) // some images of 18 link the old place to the new
-		if exists(other) && !isOwn && isMountPoint(root) {
+		if fsinfo.HasEntry(other) && !isOwn && isMountPoint(root) {
 			return root
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/adopted"
 	"github.com/pgquorum/pgquorum/pgformat/guc"
 )
@@ -67,7 +68,7 @@ func matters(dir string, o guc.Option) bool {
 	case namesFile:
 		return filepath.Clean(o.Value) != filepath.Join(dir, file)
 	case o.Name == "data_directory": // -D may name a directory that has only the configuration
-		return filepath.IsAbs(o.Value) && exists(filepath.Join(o.Value, configFile)) && !hasDatabase(o.Value)
+		return filepath.IsAbs(o.Value) && fsinfo.HasEntry(filepath.Join(o.Value, configFile)) && !hasDatabase(o.Value)
 	}
 	return !guc.IsManaged(o.Name)
 }

@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // A cluster that replaces a single server moves that server's data into a node's data directory. This file remembers
@@ -77,7 +78,7 @@ func namesToMove(dataDir, dir string) (names []string, err error) {
 		return nil, nil
 	}
 	for _, e := range entries {
-		if path := filepath.Join(dir, e.Name()); exists(path) && !isGuardFile(e.Name()) {
+		if path := filepath.Join(dir, e.Name()); fsinfo.HasEntry(path) && !isGuardFile(e.Name()) {
 			return nil, fmt.Errorf("%s is in the way of the data: move it away", path)
 		}
 		names = append(names, e.Name())
@@ -96,7 +97,7 @@ func moveBack(dataDir, dir string, rename func(from, to string) error) error {
 	}
 	if hasDatabase(dataDir) { // so none of replacedLast has moved, and a missing one would leave the guard's in force
 		for _, name := range []string{configFile, autoFile} {
-			if path := filepath.Join(dataDir, name); !exists(path) {
+			if path := filepath.Join(dataDir, name); !fsinfo.HasEntry(path) {
 				if err := durable.WriteFile(path, nil); err != nil {
 					return err
 				}

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 func must(t *testing.T, errs ...error) {
@@ -58,7 +60,7 @@ func TestMoveBackInterrupted(t *testing.T) {
 				t.Errorf("killed after %d renames: %s holds %q", last, name, got)
 			}
 		}
-		if exists(data) || exists(filepath.Join(dir, NoteFile)) {
+		if fsinfo.HasEntry(data) || fsinfo.HasEntry(filepath.Join(dir, NoteFile)) {
 			t.Errorf("killed after %d renames: something is left", last)
 		}
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/kit"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
@@ -241,7 +242,7 @@ func copyInPieces(ctx context.Context, from, to string, mode fs.FileMode, copied
 func (c Copy) MoveExtensionData(upgraded string) error {
 	for _, name := range extensionEntries {
 		from, to := filepath.Join(c.path, name), filepath.Join(upgraded, name)
-		if !exists(from) {
+		if !fsinfo.HasEntry(from) {
 			continue
 		}
 		if err := errors.Join(os.RemoveAll(to), os.Rename(from, to)); err != nil {

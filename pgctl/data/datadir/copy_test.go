@@ -14,6 +14,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/tablespace"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
@@ -72,11 +73,11 @@ func TestCopySharesNothing(t *testing.T) {
 	if err := errors.Join(err, d.CopyAt(path).MoveExtensionData(upgraded), d.Destroy(path)); err != nil {
 		t.Fatal(err)
 	}
-	if exists(location) || !exists(filepath.Join(upgraded, "pg_tde/keys")) {
+	if fsinfo.HasEntry(location) || !fsinfo.HasEntry(filepath.Join(upgraded, "pg_tde/keys")) {
 		t.Errorf("%s is left, or the extension's files have not moved", location)
 	}
 	for name := range files {
-		if !exists(d.file(name)) {
+		if !fsinfo.HasEntry(d.file(name)) {
 			t.Errorf("the original has lost %s", name)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/mounts"
 	"github.com/pgquorum/pgquorum/pgctl/data/tablespace"
 )
@@ -79,7 +80,7 @@ func (d *Dir) WALDir() string {
 func (d *Dir) UnusedSiblingPath(kind string) string {
 	for n := 1; ; n++ {
 		name := fmt.Sprintf("%s.%s-%d", d.opt.Path, kind, n)
-		if _, err := os.Lstat(name); err != nil {
+		if !fsinfo.HasEntry(name) {
 			return name
 		}
 	}
@@ -91,7 +92,7 @@ func (d *Dir) Empty() (bool, error) { return isEmpty(d.opt.Path) }
 // HasNoDatabase reports whether the data directory contains only the user's mounts and links. A separate WAL volume may
 // have outlived its data, and does not count.
 func (d *Dir) HasNoDatabase() (bool, error) {
-	if _, err := os.Lstat(d.file(versionFile)); err == nil {
+	if fsinfo.HasEntry(d.file(versionFile)) {
 		return false, nil
 	}
 	m, err := d.mover()

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
@@ -135,7 +136,7 @@ func TestOldDirectoryStays(t *testing.T) {
 		t.Fatal(err)
 	}
 	check("started again", plan.Old, "old")
-	if err := d.ConfirmStreaming(); err != nil || exists(plan.Old) {
+	if err := d.ConfirmStreaming(); err != nil || fsinfo.HasEntry(plan.Old) {
 		t.Errorf("the old directory is never deleted: %v", err)
 	}
 }
@@ -143,7 +144,7 @@ func TestOldDirectoryStays(t *testing.T) {
 // A swap interrupted between its two renames is completed, although startup has recreated the data directory.
 func TestInterruptedSwap(t *testing.T) {
 	d, plan := recoverMidSwap(t, Plan{})
-	if !exists(d.file("global/pg_control")) || !exists(plan.Old+"/PG_VERSION") {
+	if !fsinfo.HasEntry(d.file("global/pg_control")) || !fsinfo.HasEntry(plan.Old+"/PG_VERSION") {
 		t.Error("the copy is not in place, or what it replaced is gone")
 	}
 }
@@ -157,7 +158,7 @@ func TestRollbackCopySurvivesCrash(t *testing.T) {
 		t.Errorf("the other directory is %+v (%v), and the plan %+v (%v)", o, err, left, e)
 	}
 	d, plan = recoverMidSwap(t, Plan{Apart: true})
-	if o, err := d.Alternate(); err != nil || o.Path != "" || exists(plan.Old) {
+	if o, err := d.Alternate(); err != nil || o.Path != "" || fsinfo.HasEntry(plan.Old) {
 		t.Errorf("the replaced directory was not deleted: %+v, %v", o, err)
 	}
 }
@@ -312,8 +313,8 @@ func TestInterruptedRestore(t *testing.T) {
 	if err := d.BeginRestore(); err != nil {
 		t.Fatal(err)
 	}
-	if exists(links) || exists(copied) || !exists(other) {
-		t.Errorf("links: %v, copy: %v, other: %v", exists(links), exists(copied), exists(other))
+	if fsinfo.HasEntry(links) || fsinfo.HasEntry(copied) || !fsinfo.HasEntry(other) {
+		t.Errorf("links: %v, copy: %v, other: %v", fsinfo.HasEntry(links), fsinfo.HasEntry(copied), fsinfo.HasEntry(other))
 	}
 	if err := d.BeginInit(); err == nil { // a variable set on Compose's command line is gone at the next start
 		t.Error("an empty database takes the place of the restore")

@@ -14,6 +14,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/tablespace"
 )
 
@@ -144,7 +145,7 @@ func (d *Dir) DropRestore() error {
 // isUnrecoveredBackup reports whether the directory holds an unrecovered base backup: no server has finished recovery
 // in it.
 func (d *Dir) isUnrecoveredBackup() bool {
-	if _, err := os.Lstat(d.file("recovery.signal")); err == nil {
+	if fsinfo.HasEntry(d.file("recovery.signal")) {
 		return true
 	}
 	_, err := os.Lstat(d.file("global/pg_control")) // the last file of a backup

@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
@@ -198,7 +199,7 @@ func TestCloneKeepsOwnFiles(t *testing.T) {
 		plan.Intact = true
 		v.must(v.SetPlan(plan))
 		died := v.killed(n, func() { v.must(v.Swap(plan)) })
-		if now, err := v.Plan(); err != nil || now.Garbage != died || !exists(v.file("PG_VERSION")) {
+		if now, err := v.Plan(); err != nil || now.Garbage != died || !fsinfo.HasEntry(v.file("PG_VERSION")) {
 			t.Errorf("half a swap may be started, or is not found: %+v, %v", now, err)
 		}
 		v.must(v.Recover())
@@ -232,7 +233,7 @@ func TestRewindKeepsOwnFiles(t *testing.T) {
 			v.must(v.EndRewind(true))
 		})
 		v.must(v.Recover())
-		if !died || exists(v.file("extra.conf")) {
+		if !died || fsinfo.HasEntry(v.file("extra.conf")) {
 			want = want.with(onlyTheirs)
 		}
 		want.assertIn(t, v.opt.Path)
@@ -358,7 +359,7 @@ func TestDiscardKeepsOwnFiles(t *testing.T) {
 	plan.Garbage, plan.Intact = true, true
 	v.must(v.Swap(plan))
 	database("new").with(mounted, plain, onlyTheirs).assertIn(t, v.opt.Path)
-	if exists(plan.Old) {
+	if fsinfo.HasEntry(plan.Old) {
 		t.Error("a directory without data is kept")
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // pg_rewind makes its whole target match the source, and writes files in place. Run on the data directory, it would
@@ -66,7 +67,7 @@ func (d *Dir) BeginRewind() (string, error) {
 // EndRewind moves the database back. If pg_rewind succeeded, the node also gets the source's other files that it lacks.
 func (d *Dir) EndRewind(done bool) error {
 	target := d.file(rewindDir)
-	if !exists(target) {
+	if !fsinfo.HasEntry(target) {
 		return nil
 	}
 	m, err := d.mover()

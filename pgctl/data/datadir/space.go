@@ -14,6 +14,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/tablespace"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
@@ -104,13 +105,11 @@ func (d *Dir) withTablespaces(s cluster.Space, ours fs.FileInfo) cluster.Space {
 
 // readFileSystem returns the bytes and inodes of the file system that holds path.
 func readFileSystem(path string) (cluster.FileSystem, error) {
-	var vol syscall.Statfs_t
-	err := syscall.Statfs(path, &vol)
-	block := uint64(max(vol.Frsize, 1))
+	vol, err := fsinfo.SpaceAt(path)
 	return cluster.FileSystem{
 		Path:   path,
-		Bytes:  cluster.Quota{Total: vol.Blocks * block, Free: vol.Bavail * block},
-		Inodes: cluster.Quota{Total: vol.Files, Free: vol.Ffree},
+		Bytes:  cluster.Quota{Total: uint64(vol.Size), Free: uint64(vol.Free)},
+		Inodes: cluster.Quota{Total: vol.Inodes, Free: vol.FreeInodes},
 	}, err
 }
 
@@ -166,7 +165,7 @@ const (
 
 // MakeSpare creates the spare file if it is missing and fits.
 func (d *Dir) MakeSpare() {
-	if _, err := os.Lstat(d.stateFile(spareFile)); err != nil {
+	if !fsinfo.HasEntry(d.stateFile(spareFile)) {
 		_ = durable.Reserve(context.Background(), d.stateFile(spareFile), spareSize)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/kit"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
@@ -101,12 +102,12 @@ func (d *Dir) beginSwap(m *mover, plan Plan) (Plan, error) {
 		return plan, err
 	}
 	oldData := d.opt.Path
-	if exists(plan.Old) { // the first rename happened
+	if fsinfo.HasEntry(plan.Old) { // the first rename happened
 		oldData = plan.Old
 	}
 	plan.Config = kit.DataMajor(plan.Clone) < kit.DataMajor(oldData)
 	ownFilesAreDamaged := plan.Garbage && !plan.Intact
-	hadNoDatabase := unfinished || !exists(filepath.Join(oldData, versionFile))
+	hadNoDatabase := unfinished || !fsinfo.HasEntry(filepath.Join(oldData, versionFile))
 	plan.Fill = ownFilesAreDamaged || hadNoDatabase
 	if !plan.Intact {
 		err = d.reclaimOwnFiles(plan)
@@ -142,7 +143,7 @@ func (d *Dir) moveOut(m *mover, plan Plan) error {
 	if err := m.shareOwnFiles(plan.Old); err != nil { // the database matters more
 		d.opt.Log.Warn("the replaced data directory lacks some of this node's files", "path", plan.Old, "err", err)
 	}
-	if exists(d.file(versionFile)) {
+	if fsinfo.HasEntry(d.file(versionFile)) {
 		if err := durable.Copy(d.file(versionFile), filepath.Join(plan.Old, versionFile)); err != nil {
 			return err
 		}
@@ -181,7 +182,7 @@ func (m *mover) hardLinkTree(name, dir string, size int64) error {
 			return err
 		}
 		to := filepath.Join(dir, name, strings.TrimPrefix(path, m.path(name)))
-		if err := m.mkdir(filepath.Dir(to)); err != nil || exists(to) {
+		if err := m.mkdir(filepath.Dir(to)); err != nil || fsinfo.HasEntry(to) {
 			return err
 		}
 		m.changed[filepath.Dir(to)] = true
@@ -244,11 +245,11 @@ func (d *Dir) reclaimOwnFiles(plan Plan) error {
 		wasLink := incoming.Mode()&fs.ModeSymlink != 0
 		return wasLink || (hasContent && !isConfig(name))
 	})
-	if err != nil || !exists(filepath.Join(original, versionFile)) {
+	if err != nil || !fsinfo.HasEntry(filepath.Join(original, versionFile)) {
 		return err
 	}
 	// A server must still be able to start in the old directory, so that gets links to what was just taken from it.
-	names, err := listEntries(d.opt.Path, func(name string) bool { return isOwn(name) && !exists(filepath.Join(original, name)) })
+	names, err := listEntries(d.opt.Path, func(name string) bool { return isOwn(name) && !fsinfo.HasEntry(filepath.Join(original, name)) })
 	linkBack := func(name string) error { return m.hardLinkTree(name, original, maxSharedSize) }
 	return errors.Join(err, m.walkMovable(m.root, names, linkBack), m.sync())
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // A major upgrade runs pg_upgrade --link, which builds a second data directory from hard links to the relation files.
@@ -50,7 +51,7 @@ func (d *Dir) CheckUpgrade() error {
 
 // unhideAutoFile restores postgresql.auto.conf after an interrupted upgrade.
 func (d *Dir) unhideAutoFile() error {
-	if !exists(d.file(hiddenAutoFile)) || exists(d.file(autoFile)) {
+	if !fsinfo.HasEntry(d.file(hiddenAutoFile)) || fsinfo.HasEntry(d.file(autoFile)) {
 		return nil
 	}
 	return durable.Rename(d.file(hiddenAutoFile), d.file(autoFile))

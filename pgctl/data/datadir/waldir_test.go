@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // TestCloneUsesWALDir: a clone's WAL moves to the separate directory, from every state that a crash can leave. The replaced
@@ -51,7 +53,7 @@ func TestCloneUsesWALDir(t *testing.T) {
 			if isLink(d.file(walDir)) != moved || strings.Contains(log.String(), "the wal stays") == moved || read(t, d.WALDir())["new"] != "new" {
 				t.Errorf("the WAL is in %s; logged: %s", d.WALDir(), &log)
 			}
-			if exists(d.file(otherWAL)) || exists(filepath.Join(plan.Old, otherWAL)) {
+			if fsinfo.HasEntry(d.file(otherWAL)) || fsinfo.HasEntry(filepath.Join(plan.Old, otherWAL)) {
 				t.Error("a leftover remains")
 			}
 		})

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/mounts"
 )
 
@@ -61,7 +62,7 @@ func Clear(data string) (changes []string, err error) {
 		if filepath.Base(path) == hbaFile {
 			edit = cleanHBA
 		}
-		out, edits := edit(string(text), data, fileExists)
+		out, edits := edit(string(text), data, fsinfo.Resolves)
 		if out == string(text) {
 			continue
 		}
@@ -85,11 +86,6 @@ func Clear(data string) (changes []string, err error) {
 		changes = append(changes, "dropped the replication slot "+name+" of a standby of the old cluster, which would retain all WAL")
 	}
 	return changes, err
-}
-
-func fileExists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
 }
 
 const removedPrefix = "# Taken out by pgquorum: "

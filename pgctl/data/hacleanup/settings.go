@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/adopted"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
 	"github.com/pgquorum/pgquorum/pgformat/confsync"
@@ -119,7 +120,7 @@ func (p relocator) fixSetting(s guc.Setting) (value, why string) {
 // LostRevocations returns the setting that names revoked client certificates, if Clear would have to remove it although
 // the server can still verify such certificates. Otherwise it returns "".
 func LostRevocations(data string, settings map[string]string) string {
-	p := relocator{data: data, exists: fileExists}
+	p := relocator{data: data, exists: fsinfo.Resolves}
 	if !guc.On(settings["ssl"]) || p.locateFile(settings["ssl_ca_file"]) == "" {
 		return ""
 	}

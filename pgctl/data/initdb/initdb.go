@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/proc"
 	"github.com/pgquorum/pgquorum/pgformat/pgmajors"
 )
@@ -234,7 +235,7 @@ func (m *initializer) createDatabase(ctx context.Context) error {
 func (m *initializer) psql(ctx context.Context, what string, input io.Reader, args ...string) error {
 	args = append([]string{"-v", "ON_ERROR_STOP=1", "--no-password", "--no-psqlrc", "--username", m.user}, args...)
 	path := m.bin("psql")
-	if _, err := os.Stat(path); err != nil {
+	if !fsinfo.Resolves(path) {
 		path = "psql"
 	}
 	return m.run(ctx, what, proc.Spec{Path: path, Args: args, Env: m.scriptEnv, Stdin: input})

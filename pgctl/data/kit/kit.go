@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // When a user changes the image to a newer major version, the data needs binaries that the container no longer has. So
@@ -37,8 +38,7 @@ type Programs struct {
 
 // Has reports whether the program is among them.
 func (p Programs) Has(program string) bool {
-	_, err := os.Stat(filepath.Join(p.Bin, program))
-	return err == nil
+	return fsinfo.Resolves(filepath.Join(p.Bin, program))
 }
 
 // librariesVar is the dynamic loader's search path.

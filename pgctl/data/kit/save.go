@@ -17,9 +17,9 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // When a user changes the image to a newer major version, the data needs binaries that the container no longer has. So
@@ -69,7 +69,7 @@ func Save(ctx context.Context, state string, i Image) (saved bool, err error) {
 		return false, fmt.Errorf("save postgres %d for newer images: %w", i.major, err)
 	}
 	of := filepath.Join(state, Dir, strconv.Itoa(i.major))
-	if _, err := os.Stat(filepath.Join(of, name, manifestFile)); err == nil {
+	if fsinfo.Resolves(filepath.Join(of, name, manifestFile)) {
 		return false, removeOthers(of, name) // an interrupted Save may have left the kit of an earlier image
 	}
 	libraries, err := i.libraries(ctx, files)
@@ -200,12 +200,12 @@ func (i Image) copy(ctx context.Context, root string, files []file, libraries []
 	for _, f := range files {
 		size += f.size
 	}
-	var st syscall.Statfs_t
-	if err := syscall.Statfs(filepath.Dir(root), &st); err != nil {
+	volume, err := fsinfo.SpaceAt(filepath.Dir(root))
+	if err != nil {
 		return fmt.Errorf("read the free space: %w", err)
 	}
-	if free := int64(st.Bavail) * st.Bsize; free < freeSpaceFactor*size {
-		return fmt.Errorf("its %d MB are copied only where %d MB are free, and the volume has %d", size>>20, freeSpaceFactor*size>>20, free>>20)
+	if volume.Free < freeSpaceFactor*size {
+		return fmt.Errorf("its %d MB are copied only where %d MB are free, and the volume has %d", size>>20, freeSpaceFactor*size>>20, volume.Free>>20)
 	}
 	for _, f := range files {
 		if err := errors.Join(ctx.Err(), copyFile(f.path, filepath.Join(root, f.path))); err != nil {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // A major upgrade or a restore builds a second data directory beside the one in use, and the two must not share the
@@ -133,17 +134,17 @@ func moveDir(from, to string) error {
 
 // checkFits keeps a copy from filling a volume that a server may be using.
 func checkFits(from, to string) error {
-	var volume syscall.Statfs_t
+	volume, err := fsinfo.SpaceAt(to)
 	// The reserve is room for WAL that arrives during the copy.
 	needed := int64(cluster.CloneReserve)
-	err := errors.Join(syscall.Statfs(to, &volume), filepath.Walk(from, func(_ string, info fs.FileInfo, err error) error {
+	err = errors.Join(err, filepath.Walk(from, func(_ string, info fs.FileInfo, err error) error {
 		if err == nil {
 			needed += info.Size()
 		}
 		return err
 	}))
-	if free := int64(volume.Bavail) * volume.Frsize; err == nil && free < needed {
-		return fmt.Errorf("%s has %d MB free, and needs %d MB: enlarge the volume, or free space on it", filepath.Dir(to), free>>20, needed>>20)
+	if err == nil && volume.Free < needed {
+		return fmt.Errorf("%s has %d MB free, and needs %d MB: enlarge the volume, or free space on it", filepath.Dir(to), volume.Free>>20, needed>>20)
 	}
 	return err
 }

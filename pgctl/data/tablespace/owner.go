@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // CREATE TABLESPACE gives every node the same path. If that is one shared mount, a standby replays into the primary's
@@ -195,7 +196,7 @@ func (k *Manager) ReclaimAfterRewind() error {
 // cleanDropped removes our files from the directory of a dropped tablespace. If its version directory still exists, it
 // was not dropped: replay is recreating the link of an earlier CREATE TABLESPACE.
 func (k *Manager) cleanDropped(l Link, d dataDirInfo) {
-	if _, err := os.Lstat(filepath.Join(l.Path, d.version)); err == nil {
+	if fsinfo.HasEntry(filepath.Join(l.Path, d.version)) {
 		return
 	}
 	if o, err := readOwner(l.Path); err == nil && o == k.owner(l, d) {

@@ -13,6 +13,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
@@ -179,7 +180,7 @@ func renameRowFile(dir string, r relation, name string) string {
 		return ""
 	}
 	name = strings.Map(safeFileRune, name) + ".csv"
-	if _, err := os.Lstat(filepath.Join(dir, name)); err == nil || os.Rename(path, filepath.Join(dir, name)) != nil {
+	if fsinfo.HasEntry(filepath.Join(dir, name)) || os.Rename(path, filepath.Join(dir, name)) != nil {
 		return r.file()
 	}
 	return name

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // When a node has WAL that the cluster went on without, a rewind or a clone discards the commits in it. A Summary tells
@@ -59,8 +60,7 @@ const fileName = "discarded.json"
 
 // Saved reports whether there is a summary in its directory.
 func (s Summary) Saved() bool {
-	_, err := os.Lstat(filepath.Join(s.Dir, fileName))
-	return err == nil
+	return fsinfo.HasEntry(filepath.Join(s.Dir, fileName))
 }
 
 // Save writes a summary into its directory.

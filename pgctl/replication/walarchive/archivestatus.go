@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
@@ -79,7 +80,7 @@ func (d walDir) list() (fileStatuses, error) {
 }
 
 func (d walDir) markReady(name string) error {
-	if exists(d.status(name, ".ready")) || exists(d.status(name, ".done")) { // in this order: a listing can miss a file that is being renamed
+	if fsinfo.HasEntry(d.status(name, ".ready")) || fsinfo.HasEntry(d.status(name, ".done")) { // in this order: a listing can miss a file that is being renamed
 		return nil
 	}
 	return os.WriteFile(d.status(name, ".ready"), nil, 0o600)
@@ -122,7 +123,7 @@ func (d walDir) fillHistories(l lineage, above cluster.Timeline) error {
 		if i+1 < len(l.ancestors) {
 			next = l.ancestors[i+1].Timeline
 		}
-		if path := d.path(wal.HistoryName(e.Timeline)); i > 0 && e.Timeline > above && !exists(path) {
+		if path := d.path(wal.HistoryName(e.Timeline)); i > 0 && e.Timeline > above && !fsinfo.HasEntry(path) {
 			if err := durable.WriteFile(path, []byte(ancestorHistory(string(text), e.Timeline))); err != nil {
 				return err
 			}
@@ -145,11 +146,6 @@ func PreventPartialRename(dataDir string, end cluster.Position) error {
 		return err
 	}
 	return walDir(filepath.Join(dataDir, "pg_wal")).markDone(wal.SegmentName(end.Timeline, end.LSN, c.WALSegmentSize))
-}
-
-func exists(path string) bool {
-	_, err := os.Lstat(path)
-	return err == nil
 }
 
 // inArchiverOrder lists files in the order the archiver takes them: history files first, then oldest first.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
@@ -56,7 +57,7 @@ func (h Histories) Store(ctx context.Context, all cluster.HistoryFiles) error {
 	}
 	for i, content := range all.Files {
 		name := wal.HistoryName(all.First + cluster.Timeline(i))
-		if exists(dir.path(name)) {
+		if fsinfo.HasEntry(dir.path(name)) {
 			continue
 		}
 		if err := durable.WriteFile(dir.path(name), content); err != nil {

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/adopted"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
 	"github.com/pgquorum/pgquorum/pgformat/confsync"
@@ -40,7 +41,7 @@ func (a Adoption) access() (adopted.Lacks, error) {
 		old[s.Name] = s.Value
 	}
 	// Some images keep the configuration elsewhere, and their data comes without it.
-	isKnown := exists(cmp.Or(a.m.Args.ConfigFile, filepath.Join(a.dir, string(cluster.FileConf))))
+	isKnown := fsinfo.HasEntry(cmp.Or(a.m.Args.ConfigFile, filepath.Join(a.dir, string(cluster.FileConf))))
 	lacks := adopted.Lacks{Network: isKnown && !listensOnNetwork(old), TLS: isKnown && !guc.On(old["ssl"]) && a.rulesDependOnTLS()}
 	const text = "its server had %s = %s on its command line, which this node lacks: " +
 		"remove %[1]s from its files to admit the same clients, or start every node with -c %[1]s=%[3]s to admit more"

@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/adopted"
 	"github.com/pgquorum/pgquorum/pgctl/data/hacleanup"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
@@ -60,7 +61,9 @@ func (a Adoption) Check() error {
 }
 
 // wasMember reports whether the data comes from a node of a cluster, as a base backup may.
-func (a Adoption) wasMember() bool { return exists(filepath.Join(a.dir, confsync.GoodHBAFile)) }
+func (a Adoption) wasMember() bool {
+	return fsinfo.HasEntry(filepath.Join(a.dir, confsync.GoodHBAFile))
+}
 
 func (a Adoption) location(file cluster.ConfigFile) string {
 	return ruleLocation(file, a.m.Args, func() map[string]string { return a.user })
@@ -132,7 +135,7 @@ func (a Adoption) nameInData(location string) (name string, inData bool) {
 	if name, known := adopted.Load(a.dir).RuleFile(location); known {
 		return name, true
 	}
-	if name, inside := nameIn(a.dir, location); inside || exists(location) {
+	if name, inside := nameIn(a.dir, location); inside || fsinfo.HasEntry(location) {
 		return name, inside
 	}
 	// The file is not at that path in this container. Try the paths at which the server may have had its data.
@@ -142,7 +145,7 @@ func (a Adoption) nameInData(location string) (name string, inData bool) {
 		formerDirs = append(formerDirs, string(found[1]))
 	}
 	for _, dir := range formerDirs {
-		if name, inside := nameIn(dir, location); inside && exists(filepath.Join(a.dir, name)) {
+		if name, inside := nameIn(dir, location); inside && fsinfo.HasEntry(filepath.Join(a.dir, name)) {
 			return name, true
 		}
 	}

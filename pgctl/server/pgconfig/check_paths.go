@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgformat/guc"
 )
 
@@ -57,7 +58,7 @@ func neededPaths(user map[string]string, tls bool) (all []neededPath) {
 func (m *Manager) checkPaths(user map[string]string) error {
 	for _, p := range neededPaths(user, m.ReplTLS) {
 		path := filepath.Clean(m.resolveInDataDir(p.path))
-		if p.created && !exists(path) {
+		if p.created && !fsinfo.HasEntry(path) {
 			path = filepath.Dir(path)
 		}
 		if err := unix.Access(path, p.access); err != nil {

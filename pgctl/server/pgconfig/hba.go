@@ -18,6 +18,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/server/gate"
 	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
@@ -145,7 +146,7 @@ func (m *Manager) writeHBA() (changed bool, err error) {
 	}
 	ident, err := writeRules(cluster.FileIdent, func() []byte { return m.renderRules(m.lastGood().rules(cluster.FileIdent, user)) })
 	// A postmaster without a PID file has yet to read these files, and a SIGHUP could kill it.
-	if changed = hba || ident; changed && exists(m.dataFile("postmaster.pid")) {
+	if changed = hba || ident; changed && fsinfo.HasEntry(m.dataFile("postmaster.pid")) {
 		err = errors.Join(err, m.server.SignalReload())
 	}
 	if err == nil {

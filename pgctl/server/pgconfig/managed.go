@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/fswatch"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/data/hacleanup"
@@ -227,7 +228,7 @@ func (m *Manager) mainParams(user map[string]string, overrides []guc.Setting) co
 		Disk: space.Size, HostNetwork: hostNetwork(), Tuned: m.tuned(), Feedback: m.StandbyFeedback,
 		// The substitute has the last good settings, while Postgres fails with the user's.
 		UserFile: cmp.Or(m.lastGood().substitute(), m.userConf()), ManagedFile: m.confFile("managed.conf"), User: user,
-		Cert: m.certFile("server.crt"), Key: m.certFile("server.key"), CertInData: exists(m.dataFile("server.crt")),
+		Cert: m.certFile("server.crt"), Key: m.certFile("server.key"), CertInData: fsinfo.HasEntry(m.dataFile("server.crt")),
 		CommandLine: slices.Concat(m.locationOverrides(user), m.Args.Settings, overrides), Environment: upstream.Settings(m.Env),
 	}
 }

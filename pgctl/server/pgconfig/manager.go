@@ -112,8 +112,3 @@ func writeIfChanged(path string, data []byte, write func(string, []byte) error) 
 	}
 	return true, write(path, data)
 }
-
-func exists(path string) bool {
-	_, err := os.Lstat(path)
-	return err == nil
-}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
 	"github.com/pgquorum/pgquorum/pgformat/confsync"
@@ -104,7 +105,7 @@ func (m *Manager) readRunningSettings(ctx context.Context, s Postmaster) error {
 	r.server, r.pending, r.fromFile, r.limits, r.required = s, map[string]string{}, map[string]bool{}, map[string]int{}, c.Limits
 	r.major = s.Major
 	// The elected node reports as the primary: nothing else would make it look again after its promotion.
-	r.recovery = exists(m.dataFile("standby.signal")) && !m.config.cluster.Load().Primary
+	r.recovery = fsinfo.HasEntry(m.dataFile("standby.signal")) && !m.config.cluster.Load().Primary
 	for _, f := range out {
 		if _, isLimit := c.Limits[f[0]]; isLimit {
 			r.limits[f[0]] = int(parseUint(f[1]))

@@ -20,6 +20,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/fswatch"
 	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 	"github.com/pgquorum/pgquorum/pgformat/confsync"
@@ -398,7 +399,7 @@ func (m *Manager) writeUserFiles(files *confsync.Files) error {
 
 // makeDirs durably creates the directory of an included file.
 func makeDirs(dir string) error {
-	if exists(dir) {
+	if fsinfo.HasEntry(dir) {
 		return nil
 	}
 	return cmp.Or(makeDirs(filepath.Dir(dir)), os.Mkdir(dir, 0o700), durable.SyncDir(filepath.Dir(dir)))

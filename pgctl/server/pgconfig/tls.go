@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgformat/guc"
 )
 
@@ -73,7 +74,7 @@ func (m *Manager) OwnCertificateFiles() (cert, key string) {
 	cert, key = user["ssl_cert_file"], user["ssl_key_file"]
 	ssl, decided := user["ssl"]
 	named := cert != "" || key != ""
-	atDefaultPlace := decided && exists(m.dataFile("server.crt"))
+	atDefaultPlace := decided && fsinfo.HasEntry(m.dataFile("server.crt"))
 	if (decided && !guc.On(ssl)) || (!named && !atDefaultPlace) {
 		return "", ""
 	}

@@ -17,6 +17,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/fswatch"
 	"github.com/pgquorum/pgquorum/internal/proc"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
@@ -74,7 +75,7 @@ func (m *Manager) SettingsIn(dir string) map[string]string {
 // userConf is the user's postgresql.conf, or "" if there is none. One that the user named outside the data directory is
 // returned even if it is missing, so that Postgres refuses to start and reports why.
 func (m *Manager) userConf() string {
-	if f := m.UserFile("postgresql.conf"); exists(f) || filepath.Dir(f) != filepath.Clean(m.DataDir) {
+	if f := m.UserFile("postgresql.conf"); fsinfo.HasEntry(f) || filepath.Dir(f) != filepath.Clean(m.DataDir) {
 		return f
 	}
 	return ""

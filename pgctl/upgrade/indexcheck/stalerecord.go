@@ -13,6 +13,7 @@ import (
 	"slices"
 
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // What a volume remembers of its stale indexes: those that standbys lack, and that it has not built since it was one.
@@ -48,7 +49,7 @@ func (s *Stale) MarkReplayed() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	path := filepath.Join(s.Dir, markFile)
-	if _, err := os.Stat(path); err == nil {
+	if fsinfo.Resolves(path) {
 		return nil
 	}
 	if err := durable.WriteFile(path, nil); err != nil {
