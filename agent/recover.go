@@ -19,6 +19,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 )
 
 // splitBrainWarning warns of what a node cannot see: it may itself be the partitioned one.
@@ -219,7 +220,7 @@ func (j *recoverJob) describeLostCommits(end cluster.Position) string {
 	fmt.Fprintf(&text, "%s would continue alone, as a new cluster, with the commits that it has, up to %s",
 		j.opt.Name, end.LSN)
 	if n := cluster.LostBytes([]cluster.Report{{PrimaryEnd: j.host.survivorData().primaryEnd}}, end); n > 0 {
-		fmt.Fprintf(&text, ", which is at least %s of WAL less than the last primary had", cluster.ApproxSize(n))
+		fmt.Fprintf(&text, ", which is at least %s of WAL less than the last primary had", bytesize.Format(n))
 	}
 	for _, p := range j.peers {
 		mb := j.st.Member(p.inc)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 )
 
 const (
@@ -46,7 +47,7 @@ func (s *spaceState) shortage() string {
 	if !s.Tight() {
 		return "disk: only " + s.DescribeFree() + " are free"
 	}
-	return fmt.Sprintf("disk: %d MB free for WAL, a promotion may need %d", s.Free>>20, s.PromotionReserve()>>20)
+	return fmt.Sprintf("disk: %s free for WAL, a promotion may need %s", bytesize.Format(s.Free), bytesize.Format(s.PromotionReserve()))
 }
 
 // onSpaceSeen records the free space. It logs when a shortage begins and ends and, once, why this node has no ballast.
@@ -72,7 +73,7 @@ func (m *Machine) onSpaceSeen(seen cluster.Space) {
 		m.log(true, "disk space is low", "", why)
 	case s.ShortageOver() && s.loggedShortage:
 		s.loggedShortage = false
-		m.logInfo(fmt.Sprintf("the disk has enough free space again: %d MB free for WAL", s.Free>>20))
+		m.logInfo(fmt.Sprintf("the disk has enough free space again: %s free for WAL", bytesize.Format(s.Free)))
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 )
 
 const (
@@ -276,7 +277,7 @@ func (m *Machine) addReplayAdvice(s *cluster.Status) {
 		s.Advice = append(s.Advice, "its replay is paused, so its readers see old data: SELECT pg_wal_replay_resume()")
 	}
 	if m.pg.Backlog > backlogAdviceBytes {
-		s.Advice = append(s.Advice, cluster.ApproxSize(m.pg.Backlog)+
+		s.Advice = append(s.Advice, bytesize.Format(m.pg.Backlog)+
 			" of WAL are not replayed yet: its readers see old data, and a failover to it takes longer")
 	}
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 )
 
 // keepsRollbackData reports whether this node's data directory itself is the rollback copy, and so has to stay when
@@ -185,7 +186,7 @@ func (m *Machine) describeUndoLoss() string {
 		text += " at " + time.UnixMilli(rollback.At).UTC().Format("2006-01-02 15:04:05 UTC")
 	}
 	if written := m.walSinceReplacement(); written > 0 {
-		text += fmt.Sprintf(", up to %s of changes", cluster.ApproxSize(written))
+		text += fmt.Sprintf(", up to %s of changes", bytesize.Format(written))
 	}
 	text += fmt.Sprintf(". %s continues with the data that it has kept", m.st.NameOf(rollback.Keeper))
 	if hasOtherDataVoter(m.st, rollback.Keeper) {

@@ -15,6 +15,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/command"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 )
 
 // The JSON body of a command over HTTP. Package command describes the parameters of each command once, for the command
@@ -43,7 +44,7 @@ func decodeStrictly(b []byte, into any) error {
 func readAtMost(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, error) {
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
 	if _, large := errors.AsType[*http.MaxBytesError](err); large {
-		err = fmt.Errorf("%w: the limit is %d kB", err, limit>>10)
+		err = fmt.Errorf("%w: the limit is %s", err, bytesize.Format(limit))
 	}
 	return b, err
 }

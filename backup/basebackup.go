@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/internal/progress"
 )
 
@@ -128,7 +129,7 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when 
 	a.requestWAL(max(b.End.LSN, copied.End))
 	defer a.requestWAL(0)
 	archived := func() (lineage, error) {
-		doing("waiting for the WAL of the base backup (" + progress.Size(b.Bytes) + " copied)")
+		doing("waiting for the WAL of the base backup (" + bytesize.Format(b.Bytes) + " copied)")
 		err := a.awaitWAL(ctx, b.End.LSN, copied.End)
 		state, _ = a.currentState()
 		b.History = state.lineage(repo).historyOf(b.End.Timeline)
@@ -140,8 +141,8 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when 
 		}
 		return err
 	}
-	a.Log.Info("base backup completed and verified", "id", b.ID, "data", cluster.ApproxSize(uint64(b.Bytes)),
-		"stored", cluster.ApproxSize(uint64(b.Stored)), "took", b.Ended.Sub(b.Began).Round(time.Second).String())
+	a.Log.Info("base backup completed and verified", "id", b.ID, "data", bytesize.Format(b.Bytes),
+		"stored", bytesize.Format(b.Stored), "took", b.Ended.Sub(b.Began).Round(time.Second).String())
 	if err := a.testRestoreIfDue(ctx, repo, doing); err != nil {
 		a.Log.Warn("the result of the restore test is not known, so old backups are not deleted", "err", err)
 		return nil

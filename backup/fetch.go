@@ -19,9 +19,9 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/internal/durable"
 	"github.com/pgquorum/pgquorum/internal/fsinfo"
-	"github.com/pgquorum/pgquorum/internal/progress"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
@@ -308,7 +308,7 @@ func (f *fetcher) checkSpoolSpace(first, last uint64) error {
 	}
 	if free, needed := freeBytes(f.spool), bytes+cluster.CloneReserve; bytes > 0 && free < needed {
 		return fmt.Errorf("too little space to read a long WAL record: %s has %s free, and needs %s: enlarge the volume, or free space on it",
-			f.spool, progress.Size(free), progress.Size(needed))
+			f.spool, bytesize.Format(free), bytesize.Format(needed))
 	}
 	return nil
 }

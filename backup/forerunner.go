@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 )
 
 // A project that has lost its volumes starts with an empty database, and everything about that new cluster is healthy. Only
@@ -82,7 +83,7 @@ func forerunnerProblem(found []forerunner) cluster.Problem {
 		which = fmt.Sprintf("%d earlier ones, which pgquorum backups lists. The largest is", len(found))
 	}
 	text := fmt.Sprintf("this cluster has a new database, beside the backups of %s %s (%s, last written %s)",
-		which, largest.id, cluster.ApproxSize(uint64(largest.bytes)), largest.lastWrite.UTC().Format(time.RFC3339))
+		which, largest.id, bytesize.Format(largest.bytes), largest.lastWrite.UTC().Format(time.RFC3339))
 	command := "pgquorum restore --at " + largest.id + "@latest"
 	p := cluster.NewProblem("backup_earlier_cluster", cluster.SeverityWarning, text,
 		"If no data is missing, do nothing: this warning ends after a week. To get the earlier data back in place of the present, run "+command)

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
-	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 )
 
 // This is the output of pgquorum backups, as text or JSON. It is read from the bucket alone, so it works when no node
@@ -186,7 +186,7 @@ func PrintCatalog(ctx context.Context, w io.Writer, b bucket.Bucket) error {
 		return err
 	}
 	if len(c.Lines) > 1 {
-		fmt.Fprintf(w, "%s stored in all folders\n", cluster.ApproxSize(uint64(c.Stored)))
+		fmt.Fprintf(w, "%s stored in all folders\n", bytesize.Format(c.Stored))
 	}
 	which := ""
 	if len(c.Lines) > 1 {
@@ -216,13 +216,13 @@ func (l CatalogLine) print(w io.Writer) {
 	}
 	for _, b := range l.Bases {
 		fmt.Fprintf(w, "  base backup of %s by %s: %s, %s stored%s\n", b.Began.Format(listTimeLayout), b.Node,
-			cluster.ApproxSize(uint64(b.Bytes)), cluster.ApproxSize(uint64(b.Stored)), b.keyNote())
+			bytesize.Format(b.Bytes), bytesize.Format(b.Stored), b.keyNote())
 	}
 	for _, b := range l.Damaged {
 		fmt.Fprintf(w, "  DAMAGED base backup of %s by %s, a last resort: %s/%s.json\n", b.Began.Format(listTimeLayout), b.Node, damagedFolder, b.ID)
 	}
 	for _, b := range l.Monthly {
-		state := cluster.ApproxSize(uint64(b.Stored)) + " stored"
+		state := bytesize.Format(b.Stored) + " stored"
 		if b.Missing != "" {
 			state = "UNUSABLE without the object " + b.Missing
 		} else if b.Key != "" && b.Key != l.Key {
@@ -230,7 +230,7 @@ func (l CatalogLine) print(w io.Writer) {
 		}
 		fmt.Fprintf(w, "  %s is the base backup of %s: %s\n", b.Target, b.Began.Format(listTimeLayout), state+b.keyNote())
 	}
-	fmt.Fprintf(w, "  %s stored in all, of which %s is WAL\n", cluster.ApproxSize(uint64(l.Stored)), cluster.ApproxSize(uint64(l.StoredWAL)))
+	fmt.Fprintf(w, "  %s stored in all, of which %s is WAL\n", bytesize.Format(l.Stored), bytesize.Format(l.StoredWAL))
 	switch {
 	case l.Key == "" && len(l.Bases) > 0 && l.Bases[len(l.Bases)-1].Key != "":
 		fmt.Fprintf(w, "  partly encrypted: a restore needs the key whose public key ends with %s\n", l.Bases[len(l.Bases)-1].Key)

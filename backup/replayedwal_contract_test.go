@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/internal/progress"
 	"github.com/pgquorum/pgquorum/pgctl/data/restored"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
@@ -112,7 +113,7 @@ func TestContractReplayedWALIsDeleted(t *testing.T) {
 				t.Errorf("%s: the prepared transactions are not %s: %s", target, want, m.output)
 			}
 			if m.peakWAL == 0 || m.peakWAL > 13*megabyte {
-				t.Errorf("%s: the replay has held %s of its %s of WAL", target, progress.Size(m.peakWAL), progress.Size(found.WALBytes))
+				t.Errorf("%s: the replay has held %s of its %s of WAL", target, bytesize.Format(m.peakWAL), bytesize.Format(found.WALBytes))
 			}
 			d := &restored.Dir{Path: m.dir, Run: postgresRunner(l)}
 			if err = d.Prepare(t.Context()); err == nil {
@@ -149,10 +150,10 @@ func TestContractSpaceIsForeseen(t *testing.T) {
 		}
 		m := replayAndMeasure(t, l, found.RestorePlan, "")
 		if data := bytesIn(m.dir) - bytesIn(m.dir+"/pg_wal"); found.DataBytes < data-megabyte || found.DataBytes > data+2*megabyte {
-			t.Errorf("%s of data were foreseen, and it has %s", progress.Size(found.DataBytes), progress.Size(data))
+			t.Errorf("%s of data were foreseen, and it has %s", bytesize.Format(found.DataBytes), bytesize.Format(data))
 		}
 		if found.PeakBytes < m.peakAll || found.PeakBytes > m.peakAll+found.walSpace()+2*megabyte {
-			t.Errorf("%s of space were foreseen, and it has taken %s", progress.Size(found.PeakBytes), progress.Size(m.peakAll))
+			t.Errorf("%s of space were foreseen, and it has taken %s", bytesize.Format(found.PeakBytes), bytesize.Format(m.peakAll))
 		}
 
 		defer func(real func(string) int64) { freeBytes = real }(freeBytes)

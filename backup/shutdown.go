@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
@@ -167,7 +168,7 @@ func (a *Archiver) shipRemaining(ctx context.Context, repo *Repository, state Cl
 	for more := true; more; {
 		var err error
 		if more, err = s.step(ctx, state.End, unknownStart); err != nil {
-			return fmt.Errorf("%s of WAL is left: %w", cluster.ApproxSize(uint64(state.End-min(s.sent, state.End))), err)
+			return fmt.Errorf("%s of WAL is left: %w", bytesize.Format(state.End-min(s.sent, state.End)), err)
 		}
 	}
 	if s.sent < state.End {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 )
 
 // TestSlowArchive: a bucket that accepts everything, but too slowly, is a problem too.
@@ -48,7 +49,7 @@ func TestBacklogIsMeasured(t *testing.T) {
 			l.write(labSegment)
 		}
 		keeps := func(bytes cluster.LSN) bool {
-			return strings.Contains(l.status().Trouble, "keeps "+cluster.ApproxSize(uint64(bytes)))
+			return strings.Contains(l.status().Trouble, "keeps "+bytesize.Format(bytes))
 		}
 		l.within(2*time.Minute, "the backlog", func() bool { return keeps(4*labSegment) && !l.reports("backup_wal_dropped") })
 		l.must(os.Remove(l.walFile(first)), os.Remove(l.walFile(first+labSegment)))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
@@ -214,10 +215,10 @@ func (a *Archiver) measureBacklog() {
 // describeBacklog divides the WAL from sent to end at the start of pg_wal.
 func describeBacklog(sent, oldest, end cluster.LSN) (kept, dropped string) {
 	if from := max(sent, oldest); end > from {
-		kept = "the primary keeps " + cluster.ApproxSize(uint64(end-from)) + " of WAL for it"
+		kept = "the primary keeps " + bytesize.Format(end-from) + " of WAL for it"
 	}
 	if oldest > sent {
-		dropped = cluster.ApproxSize(uint64(oldest-sent)) + " of WAL are neither archived nor on the primary: unless a standby has them, " +
+		dropped = bytesize.Format(oldest-sent) + " of WAL are neither archived nor on the primary: unless a standby has them, " +
 			"no time between " + sent.String() + " and the next base backup can be restored"
 	}
 	return kept, dropped

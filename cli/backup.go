@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 )
 
 // `pgquorum backup` returns once the primary has taken the request. With --wait it then polls the status until that
@@ -87,7 +88,7 @@ func (w *backupWait) observe(d status.Doc, now time.Time) (text string, complete
 			if b.Requests.Failure != "" {
 				return "", false, errors.New(b.Requests.Failure)
 			}
-			return fmt.Sprintf("the base backup is complete and can be restored: %s, by %s", cluster.ApproxSize(uint64(b.Bytes)), b.By), true, nil
+			return fmt.Sprintf("the base backup is complete and can be restored: %s, by %s", bytesize.Format(b.Bytes), b.By), true, nil
 		}
 	}
 	if obstacle == "" {

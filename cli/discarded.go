@@ -12,6 +12,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster/command"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 )
 
 // After a failover, the old primary may have WAL that the new one never got. It must give that up to rejoin, by
@@ -133,7 +134,7 @@ func (x discardedBy) describe() string {
 	if x.Why != "" {
 		head("unknown", "the analysis is incomplete: "+x.Why)
 	}
-	text := fmt.Sprintf("on %s in %s: %s of WAL", x.Node, x.Dir, formatSize(uint64(x.Bytes)))
+	text := fmt.Sprintf("on %s in %s: %s of WAL", x.Node, x.Dir, bytesize.Format(x.Bytes))
 	if x.Left > 0 {
 		text += fmt.Sprintf(", without the last %d files", x.Left)
 	}

@@ -64,7 +64,7 @@ table     one that was dropped or rewritten afterwards in database shop: 1 row
           deleted
 table     one of a database that could not be queried: 7 rows inserted
 schema    tables, columns, roles or other objects were changed too
-kept      on pg1 in /state/diverged/3-14002A8: 4.9 kB of WAL, and the final
+kept      on pg1 in /state/diverged/3-14002A8: 4.88 kB of WAL, and the final
           state of the rows as CSV files. It is kept until pg1 has discarded
           transactions 5 more times
 

@@ -46,20 +46,6 @@ func renderTable(rows [][]string, most int) string {
 	return b.String()
 }
 
-// formatSize formats bytes in at most 7 characters.
-func formatSize(n uint64) string {
-	units := []string{"B", "kB", "MB", "GB", "TB", "PB", "EB"}
-	i := 0
-	f := float64(n)
-	for f >= 1000 && i < len(units)-1 {
-		f, i = f/1024, i+1
-	}
-	if i == 0 || f >= 10 {
-		return fmt.Sprintf("%.0f %s", f, units[i])
-	}
-	return fmt.Sprintf("%.1f %s", f, units[i])
-}
-
 func truncate(s string, width int) string {
 	if utf8.RuneCountInString(s) <= width {
 		return s

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/api/verdict"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 )
 
 // The text of `pgquorum status`. From top to bottom it has a heading, the findings (what is wrong, with the remedy), a
@@ -114,7 +115,7 @@ func backupDetails(b *status.Backups) (text string) {
 		return ""
 	}
 	if b.Last != "" {
-		text += fmt.Sprintf("; newest base backup %.16s by %s, %d MB", formatTime(b.Last), b.By, b.Bytes>>20)
+		text += fmt.Sprintf("; newest base backup %.16s by %s, %s", formatTime(b.Last), b.By, bytesize.Format(b.Bytes))
 	}
 	if b.EncryptedSince != "" {
 		text += fmt.Sprintf("; encrypted since %.19s UTC", formatTime(b.EncryptedSince))
@@ -160,9 +161,9 @@ func describeRetainedWAL(k status.Kept) string {
 	case k.Gone:
 		return "no WAL is retained for it: if the WAL it needs is gone, it is cloned when it returns"
 	case k.Most == 0:
-		return formatSize(k.Bytes) + " of WAL retained for it"
+		return bytesize.Format(k.Bytes) + " of WAL retained for it"
 	}
-	return fmt.Sprintf("%s of WAL retained for it, at most %s", formatSize(k.Bytes), formatSize(k.Most))
+	return fmt.Sprintf("%s of WAL retained for it, at most %s", bytesize.Format(k.Bytes), bytesize.Format(k.Most))
 }
 
 // describeCommits describes which nodes hold an acknowledged commit.
@@ -221,7 +222,7 @@ func describeFreeSpace(members []status.Member) string {
 	free := map[string]string{}
 	for _, m := range members {
 		if m.DiskFree != 0 {
-			free[m.Name] = formatSize(m.DiskFree)
+			free[m.Name] = bytesize.Format(m.DiskFree)
 		}
 	}
 	var parts []string
@@ -287,7 +288,7 @@ func memberCells(m status.Member) map[string]string {
 		r["TL"] = strconv.FormatUint(uint64(m.Timeline), 10)
 	}
 	if m.LagBytes != nil {
-		r["LAG"] = formatSize(*m.LagBytes)
+		r["LAG"] = bytesize.Format(*m.LagBytes)
 	}
 	if m.LagSeconds != nil && *m.LagSeconds > 1 { // a second passes between two polls
 		r["LAG"] = strings.TrimPrefix(fmt.Sprintf("%s, %d s", r["LAG"], *m.LagSeconds), ", ")
@@ -305,7 +306,7 @@ func memberCells(m status.Member) map[string]string {
 		r["EPOCH"] = strconv.FormatUint(m.Epoch, 10)
 	}
 	if m.DiskFree != 0 {
-		r["FREE"] = formatSize(m.DiskFree)
+		r["FREE"] = bytesize.Format(m.DiskFree)
 	}
 	return r
 }

@@ -18,8 +18,8 @@ func TestBackups(t *testing.T) {
 		"unknown, see below": {Lacking: "PGQUORUM_BACKUP is missing on pg1"},
 
 		"nothing can be restored from the current backup folder: it has no complete base backup; encrypted since 2026-12-24 00:08:15 UTC": {Restorable: "no", EncryptedSince: taken.Since},
-		"the newest commits cannot be restored; newest base backup 2026-12-24 00:08 by pg2, 0 MB":                                         {Restorable: "no", Last: taken.Last, By: "pg2"},
-		"unknown: the bucket has not been checked lately; newest base backup 2026-12-24 00:08 by pg2, 0 MB":                               {Restorable: "unknown", Last: taken.Last, By: "pg2"},
+		"the newest commits cannot be restored; newest base backup 2026-12-24 00:08 by pg2, 0 B":                                          {Restorable: "no", Last: taken.Last, By: "pg2"},
+		"unknown: the bucket has not been checked lately; newest base backup 2026-12-24 00:08 by pg2, 0 B":                                {Restorable: "unknown", Last: taken.Last, By: "pg2"},
 	} {
 		d := docs()["healthy"]
 		d.Backups = &b

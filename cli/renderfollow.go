@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 )
 
 // The status of a standby cluster: a copy at another site, without a primary. Its data nodes, the followers, each
@@ -19,7 +20,7 @@ func followerRows(d status.Doc) [][]string {
 	for _, f := range d.Followers {
 		lag := "-"
 		if f.LagBytes != nil && f.LagMS != nil {
-			lag = formatSize(*f.LagBytes) + ", " + seconds(*f.LagMS)
+			lag = bytesize.Format(*f.LagBytes) + ", " + seconds(*f.LagMS)
 		}
 		rows = append(rows, []string{f.Name, f.State, cmp.Or(f.Source, "-"), cmp.Or(f.LSN, "-"), lag})
 	}

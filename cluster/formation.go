@@ -64,13 +64,13 @@ func (f FormationSettings) Settings() []Setting {
 		{"PGQUORUM_LEASE", (time.Duration(f.LeaseMS) * time.Millisecond).String()},
 		{"PGQUORUM_FAST_FAILOVER", ifElse(f.FastOff, "off", "on")},
 		{"PGQUORUM_FAILOVER", ifElse(f.Paused, "manual", "auto")},
-		{"PGQUORUM_MAX_LAG", formatSize(f.MaxLag)},
+		{"PGQUORUM_MAX_LAG", exactSize(f.MaxLag)},
 		{"PGQUORUM_RESTORE", cmp.Or(f.Restore, "not set")},
 	}
 }
 
-// formatSize formats a number of bytes in the largest Postgres unit that needs no fraction.
-func formatSize(n uint64) string {
+// exactSize formats a number of bytes in the largest Postgres unit that needs no fraction.
+func exactSize(n uint64) string {
 	units := []string{"B", "kB", "MB", "GB", "TB"}
 	i := 0
 	for n != 0 && n%1024 == 0 && i < len(units)-1 {

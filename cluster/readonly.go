@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 )
 
 // When a serving primary refuses writes, and goes on serving reads.
@@ -87,7 +89,7 @@ var writesTable = []Rule[WritesView, WritesOutcome]{
 			to := v.switchoverTarget()
 			return WritesOutcome{
 				Refuse: v.Room >= PressureReadOnly || v.needsFullStandby(), End: v.sessionsToTerminate(), HandTo: to.Inc,
-				Why: fmt.Sprintf("%s of the disk of %s are free, and %s on %s, which takes over", v.Space.DescribeFree(), v.Name, ApproxSize(to.Free), to.Name),
+				Why: fmt.Sprintf("%s of the disk of %s are free, and %s on %s, which takes over", v.Space.DescribeFree(), v.Name, bytesize.Format(to.Free), to.Name),
 			}
 		},
 	},

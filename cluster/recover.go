@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 )
 
 // Disaster recovery: nodes are lost for good, and an operator continues without them. An election may then lose
@@ -98,7 +100,7 @@ func (v *LeaderView) Loss() string {
 	text := fmt.Sprintf("%s may hold acknowledged commits that no other node has. %s would take over with what it has, up to %s",
 		t.unreportedNames(), v.State.NameOf(next.Inc), t.best.LSN)
 	if t.lost > 0 {
-		text += fmt.Sprintf(": at least %s of WAL would be lost", ApproxSize(t.lost))
+		text += fmt.Sprintf(": at least %s of WAL would be lost", bytesize.Format(t.lost))
 	}
 	return text
 }

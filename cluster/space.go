@@ -5,6 +5,8 @@ package cluster
 import (
 	"fmt"
 	"time"
+
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 )
 
 // The thresholds of disk space on the devices of a node's WAL and data.
@@ -113,7 +115,7 @@ func (s Space) describeResumeThreshold() string {
 	if s.inodesAreScarcer() {
 		return fmt.Sprintf("%d inodes", 2*min(minFreeInodes, s.Inodes.Total/minFreeDivisor))
 	}
-	return ApproxSize(s.ResumeThreshold())
+	return bytesize.Format(s.ResumeThreshold())
 }
 
 // PromotionReserve is the free space that a promotion may need: the first two segments of the new timeline, and a
@@ -155,8 +157,8 @@ func (s Space) NoBallastReason() string {
 	case s.Apart:
 		return "pg_wal is on another device than the state directory, where a reserve file would not help it"
 	case s.Size < ballastVolumeFactor*BallastSize:
-		return fmt.Sprintf("the volume has %d MB; volumes of less than %d MB get no reserve file of %d MB",
-			s.Size>>20, ballastVolumeFactor*BallastSize>>20, BallastSize>>20)
+		return fmt.Sprintf("the volume has %s; volumes of less than %s get no reserve file of %s",
+			bytesize.Format(s.Size), bytesize.Format(ballastVolumeFactor*BallastSize), bytesize.Format(BallastSize))
 	}
 	return ""
 }
@@ -186,12 +188,4 @@ func (s Space) PollInterval() time.Duration {
 		return spacePollIntervalLow
 	}
 	return spacePollInterval
-}
-
-// ApproxSize formats a number of bytes in whole kB or MB.
-func ApproxSize(n uint64) string {
-	if n < 1<<20 {
-		return fmt.Sprintf("%d kB", (n+1023)>>10)
-	}
-	return fmt.Sprintf("%d MB", n>>20)
 }

@@ -2,7 +2,11 @@
 
 package cluster
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/pgquorum/pgquorum/internal/bytesize"
+)
 
 // Grades all volumes of a node, in bytes and in inodes: those of tablespaces too, beside the two devices of space.go.
 
@@ -54,7 +58,9 @@ func (q Quota) inodePressure(was DiskPressure) DiskPressure {
 	return q.grade(minFreeInodes, lowInodesMax, was)
 }
 
-func (q Quota) describeBytes() string  { return ApproxSize(q.Free) + " of " + ApproxSize(q.Total) }
+func (q Quota) describeBytes() string {
+	return bytesize.Format(q.Free) + " of " + bytesize.Format(q.Total)
+}
 func (q Quota) describeInodes() string { return fmt.Sprintf("%d of %d inodes", q.Free, q.Total) }
 
 func (s Space) bytePressure(q Quota, was DiskPressure) DiskPressure {

@@ -28,14 +28,14 @@ func TestBudget(t *testing.T) {
 		{"nothing is known", Space{}, PressureNone, false, true, ""},
 		{"no limit on inodes", ample, PressureNone, false, true, ""},
 		{"few bytes", spaceWith(500*mb, 0), PressureWarning, true, true, ""},
-		{"too few bytes", spaceWith(150*mb, 0), PressureReadOnly, true, true, "only 150 MB of 10240 MB are free"},
+		{"too few bytes", spaceWith(150*mb, 0), PressureReadOnly, true, true, "only 150 MB of 10 GB are free"},
 		{"enough inodes", inodes(7000), PressureNone, false, true, ""},
 		{"few inodes", inodes(6000), PressureWarning, true, true, ""},
 		{"too few inodes", inodes(255), PressureReadOnly, true, true, "only 255 of 65536 inodes are free"},
 		{"no inodes", inodes(3), PressureCritical, true, false, "only 3 of 65536 inodes are free"},
 		{"a tablespace with space", tablespace(5<<30, 60000), PressureNone, false, true, ""},
 		{"one that fills up", tablespace(500*mb, 60000), PressureNone, true, true, ""},
-		{"a full one", tablespace(mb, 60000), PressureNone, true, true, `only 1 MB of 10240 MB are free for the tablespace in "/cold"`},
+		{"a full one", tablespace(mb, 60000), PressureNone, true, true, `only 1 MB of 10 GB are free for the tablespace in "/cold"`},
 		{"one without inodes", tablespace(5<<30, 0), PressureNone, true, true, `only 0 of 65536 inodes are free for the tablespace in "/cold"`},
 	} {
 		p := c.s.Pressure(PressureNone)

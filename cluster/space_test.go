@@ -63,7 +63,7 @@ func TestReleaseBallastToFollow(t *testing.T) {
 func TestNoBallast(t *testing.T) {
 	apart, tiny, least := spaceWith(5<<30, 0), spaceWith(900*mb, 0), spaceWith(900*mb, 0)
 	apart.Apart, tiny.Size, least.Size = true, 1<<30-1, 1<<30
-	for want, s := range map[string]Space{"nothing is known": {}, "another device": apart, "less than 1024 MB": tiny, "": least} {
+	for want, s := range map[string]Space{"nothing is known": {}, "another device": apart, "less than 1 GB": tiny, "": least} {
 		why := s.NoBallastReason()
 		if !strings.Contains(why, want) || want == "" && why != "" {
 			t.Errorf("%+v: %q, want %q", s, why, want)

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 )
 
 // Is a node's disk or network slow? Fixed limits cannot tell: a slow fsync may only mean a busy disk, or storage that all
@@ -180,7 +182,7 @@ func (all SpeedSamples) judgeDirection(n *SpeedSample, verb string, link func(ne
 		case best != 0 && n.Traffic != 0:
 			f.Grade = SpeedSlow
 			f.Figures = fmt.Sprintf("in a trial it %s %.2f Mbit/s, with %d retransmissions in %s, and other nodes %.0f Mbit/s",
-				verb, megabits(own.rate()), own.Retransmitted, ApproxSize(uint64(own.Bytes)), megabits(best))
+				verb, megabits(own.rate()), own.Retransmitted, bytesize.Format(own.Bytes), megabits(best))
 		}
 	}
 	return f

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/internal/durable"
 	"github.com/pgquorum/pgquorum/pgformat/confsync"
 )
@@ -133,7 +134,7 @@ func (c *Config) Amend(change cluster.ChangeConfig, op cluster.Op, r cluster.Con
 	all := append(slices.Clone(c.all), amendment{max(time.Now().UnixMilli(), c.all.last()+1), change.By, op, r})
 	text, err := json.Marshal(all)
 	if len(text) > cluster.ConfigBytesMax {
-		err = fmt.Errorf("the changes of a standby cluster may have at most %d kB in all: make this one on the source", cluster.ConfigBytesMax>>10)
+		err = fmt.Errorf("the changes of a standby cluster may have at most %s in all: make this one on the source", bytesize.Format(cluster.ConfigBytesMax))
 	}
 	if err == nil {
 		err = c.store(all, string(text))

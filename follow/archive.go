@@ -14,8 +14,8 @@ import (
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/internal/fsinfo"
-	"github.com/pgquorum/pgquorum/internal/progress"
 )
 
 // A standby cluster can follow another cluster through its backups alone, without any connection to it. A node then
@@ -146,7 +146,7 @@ func (a *archive) clone(ctx context.Context, _ int, system cluster.SystemID, _ c
 	}
 	needed := p.Base.Bytes + cluster.CloneReserve
 	if volume, err := fsinfo.SpaceAt(filepath.Dir(a.opt.DataDir)); err == nil && volume.Free < needed {
-		return fmt.Errorf("the base backup needs %s of disk space, and %s are free: enlarge the volume", progress.Size(needed), progress.Size(volume.Free))
+		return fmt.Errorf("the base backup needs %s of disk space, and %s are free: enlarge the volume", bytesize.Format(needed), bytesize.Format(volume.Free))
 	}
 	a.mirror.Rewind()
 	// The copy includes the WAL of the backup's duration, without which it cannot become consistent.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/progress"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/pgctl/replication/pgremote"
 )
 
@@ -137,7 +137,7 @@ func fit(own walEnd, a answer, mayLose bool) (fork cluster.LSN, err error) {
 	case own.Timeline > a.End.Timeline, fork == 0 && own.Timeline == a.End.Timeline && own.LSN > a.End.LSN:
 		return 0, fmt.Errorf("%s has less WAL (%s) than this node (%s)%s", a.name, a.End, own.Position, keptAdvice)
 	case fork != 0 && own.LSN > fork+maxAbandoned:
-		return 0, fmt.Errorf("%s has abandoned %s of WAL that this node has%s", a.name, progress.Size(int64(own.LSN-fork)), keptAdvice)
+		return 0, fmt.Errorf("%s has abandoned %s of WAL that this node has%s", a.name, bytesize.Format(own.LSN-fork), keptAdvice)
 	}
 	return fork, nil
 }
@@ -190,7 +190,7 @@ func (p promotion) check() (loss string, err error) {
 		case !a.Standby && !p.isBucket:
 			return "", fmt.Errorf("%s still takes writes: run pgquorum demote there, or shut it down cleanly (docs/guides/standby-cluster.md#promote)", a.name)
 		case a.End.Compare(p.end) > 0 && a.End.LSN > p.end.LSN:
-			doubt = fmt.Sprintf("%s has %s of WAL that this node lacks", a.name, progress.Size(int64(a.End.LSN-p.end.LSN)))
+			doubt = fmt.Sprintf("%s has %s of WAL that this node lacks", a.name, bytesize.Format(a.End.LSN-p.end.LSN))
 		}
 	}
 	advice := "If the source can be started, let this node catch up, and shut it down cleanly. If it is lost for good,"

@@ -18,6 +18,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/internal/progress"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/replication/pgremote"
@@ -565,7 +566,7 @@ func (f *Follower) describe(ctx context.Context, s *cluster.FollowStatus, a answ
 		return f.whyNoStream(ctx, a, s.Received, given.failure)
 	case s.Retained > maxRetained:
 		return fmt.Errorf("the replication slot %s holds %s of WAL on %s, whose disk may fill: "+
-			"let its node catch up, or drop the slot there", given.oldest.Name, progress.Size(int64(s.Retained)), a.name)
+			"let its node catch up, or drop the slot there", given.oldest.Name, bytesize.Format(s.Retained), a.name)
 	}
 	return err
 }

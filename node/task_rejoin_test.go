@@ -48,7 +48,7 @@ func TestCloneShowsBytes(t *testing.T) {
 	s.n.server.pg = p
 	var notes []string
 	_, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskClone}, func(note string) { notes = append(notes, note) })
-	if err != nil || !slices.Contains(notes, "copying the data: 1.0 of 3.0 GB") {
+	if err != nil || !slices.Contains(notes, "copying the data: 1 of 3 GB") {
 		t.Errorf("%q, %v", notes, err)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/internal/durable"
 	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/data/kit"
@@ -230,8 +231,8 @@ func (p *Postgres) resolveShortfall(plan *datadir.Plan, givenUp bool, freeIn fun
 	if err != nil || free >= p.shortfall.bytes {
 		return err
 	}
-	noSpace := fmt.Errorf("%w: it needs %d MB, some of that for the WAL that is written meanwhile; %d MB are free in %s",
-		ErrNoSpace, p.shortfall.bytes>>20, free>>20, strings.Join(p.shortfall.dirs, ", "))
+	noSpace := fmt.Errorf("%w: it needs %s, some of that for the WAL that is written meanwhile; %s are free in %s",
+		ErrNoSpace, bytesize.Format(p.shortfall.bytes), bytesize.Format(free), strings.Join(p.shortfall.dirs, ", "))
 	old, err := p.dir.Size()
 	links, linksErr := tablespace.Links(p.opt.DataDir)
 	err = errors.Join(err, linksErr)
@@ -241,11 +242,11 @@ func (p *Postgres) resolveShortfall(plan *datadir.Plan, givenUp bool, freeIn fun
 	case len(links) > 0 || len(p.shortfall.dirs) > 1: // it is unknown which volume is short of space
 		return fmt.Errorf("%w: enlarge the volumes, or free space on them", noSpace)
 	case free+old < p.shortfall.bytes:
-		return fmt.Errorf("%w, and this node's old data takes only %d MB: enlarge the volume, or free space on it", noSpace, old>>20)
+		return fmt.Errorf("%w, and this node's old data takes only %s: enlarge the volume, or free space on it", noSpace, bytesize.Format(old))
 	case !givenUp:
 		return fmt.Errorf("%w; %w", noSpace, ErrOldDataKept)
 	}
-	p.opt.Log.Warn("deleting the old data to free space for the clone", "mb", old>>20)
+	p.opt.Log.Warn("deleting the old data to free space for the clone", "size", bytesize.Format(old))
 	plan.Garbage = true
 	return p.dir.Discard(*plan)
 }

@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/internal/durable"
 	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/adopted"
@@ -78,7 +79,7 @@ func (s Standalone) EnableChecksums(ctx context.Context, progress func(string)) 
 	}
 	obstacle := checksumObstacle(ctx, dir, c, func(read int64) {
 		if progress != nil {
-			progress(fmt.Sprintf("%d MB checked", read>>20))
+			progress(bytesize.Format(read) + " checked")
 		}
 	})
 	if err := ctx.Err(); err != nil {

@@ -20,9 +20,9 @@ func TestJudge(t *testing.T) {
 		state, wantText string
 	}{
 		{judgeDisk("/data", 30*gb, 100*gb), OK, "30 GB of 100 GB"},
-		{judgeDisk("/data", 4*gb, 100*gb), Trouble, "4096 MB of 100 GB are free at /data"},
+		{judgeDisk("/data", 4*gb, 100*gb), Trouble, "4 GB of 100 GB are free at /data"},
 		{judgeDisk("/data", 20*gb, 1000*gb), OK, "20 GB"},
-		{judgeDisk("/data", 85*mb, 1440*mb), Trouble, "85 MB of 1440 MB"}, // the primary refuses writes
+		{judgeDisk("/data", 85*mb, 1440*mb), Trouble, "85 MB of 1.4 GB"}, // the primary refuses writes
 		{judgeLoad(8, 2), OK, "per CPU"},
 		{judgeLoad(9, 2), Trouble, "load average is 9"},
 		{judgeShm(64 * mb), Trouble, "--shm-size"},

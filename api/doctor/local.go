@@ -15,6 +15,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/internal/cgroup"
 	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
@@ -131,9 +132,9 @@ func dataExceeds(dir string, than uint64) bool {
 // judgeDisk uses the same threshold as `pgquorum status`.
 func judgeDisk(path string, free, size uint64) status.Check {
 	if (cluster.Space{Known: true, Size: size, Free: free, Segment: cluster.SegmentBytes}).Pressure(cluster.PressureNone) != cluster.PressureNone {
-		return trouble("disk", "%s of %s are free at %s: free disk space or enlarge the volume: on a full disk, writes are refused", formatBytes(free), formatBytes(size), path)
+		return trouble("disk", "%s of %s are free at %s: free disk space or enlarge the volume: on a full disk, writes are refused", bytesize.Format(free), bytesize.Format(size), path)
 	}
-	return ok("disk", "%s of %s are free", formatBytes(free), formatBytes(size))
+	return ok("disk", "%s of %s are free", bytesize.Format(free), bytesize.Format(size))
 }
 
 // checkShm checks /dev/shm, where parallel queries keep their hash tables.
@@ -148,9 +149,9 @@ func checkShm(path string) status.Check {
 func judgeShm(size uint64) status.Check {
 	if size < 128*mb {
 		return trouble("shm", "/dev/shm has %s, and parallel queries may fail with \"could not resize shared memory segment\": start the container with "+
-			"shm_size: 256m (docker run --shm-size=256m)", formatBytes(size))
+			"shm_size: 256m (docker run --shm-size=256m)", bytesize.Format(size))
 	}
-	return ok("shm", "%s", formatBytes(size))
+	return ok("shm", "%s", bytesize.Format(size))
 }
 
 // checkLimits checks the container's cgroup limits.
@@ -209,11 +210,4 @@ func judgeLoad(waiting float64, cpus int) status.Check {
 			"or add CPUs. A node that stalls for PGQUORUM_LEASE loses its role", waiting, cpus)
 	}
 	return ok("load", "the 5-minute load average is at most %d per CPU", maxLoadPerCPU)
-}
-
-func formatBytes(n uint64) string {
-	if n >= 10*gb {
-		return fmt.Sprintf("%d GB", n/gb)
-	}
-	return fmt.Sprintf("%d MB", n/mb)
 }

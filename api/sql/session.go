@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/pgquorum/pgquorum/cluster/store"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 )
 
 // The server's side of the PostgreSQL protocol, as far as psql and drivers need it to call a function of this package.
@@ -57,7 +58,7 @@ func (s *Server) serve(c net.Conn) {
 	for {
 		m, err := n.b.Receive()
 		if _, large := errors.AsType[*pgproto3.ExceededMaxBodyLenErr](err); large {
-			why := fmt.Sprintf("the request is too large: the limit is %d kB, and %d kB for a value in the store", bytesMax>>10, store.MaxValue>>10)
+			why := fmt.Sprintf("the request is too large: the limit is %s, and %s for a value in the store", bytesize.Format(bytesMax), bytesize.Format(store.MaxValue))
 			n.b.Send(&pgproto3.ErrorResponse{Severity: "FATAL", SeverityUnlocalized: "FATAL", Code: "54000", Message: why})
 			_ = n.b.Flush()
 			discardInput(c)

@@ -19,6 +19,8 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7"
+
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 )
 
 // Put takes a stream whose length may be unknown, and that can be read only once. So it is buffered in parts, each of
@@ -268,7 +270,7 @@ func (s *s3Bucket) putParts(ctx context.Context, name, id string, in *partReader
 		case err != nil:
 			fail(err)
 		case len(results) == maxParts:
-			fail(fmt.Errorf("the object is larger than %d GB: Put needs its size", int64(len(first))*maxParts>>30))
+			fail(fmt.Errorf("the object is larger than %s: Put needs its size", bytesize.Format(int64(len(first))*maxParts)))
 		default:
 			start(payload)
 		}

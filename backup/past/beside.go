@@ -16,8 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/internal/durable"
-	"github.com/pgquorum/pgquorum/internal/progress"
 	"github.com/pgquorum/pgquorum/pgctl/data/kit"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
@@ -94,7 +94,7 @@ func describeLoss(f backup.Found, commits int) string {
 	}
 	return fmt.Sprintf("This goes back to %s, from %s of base backup and %s of WAL.\n"+
 		"It loses all later commits%s, the rows of unlogged tables, and replication slots. Subscriptions are disabled.",
-		describe(f), progress.Size(f.Base.Bytes), progress.Size(f.WALBytes), count)
+		describe(f), bytesize.Format(f.Base.Bytes), bytesize.Format(f.WALBytes), count)
 }
 
 // becomeNewSystem gives the data a system identifier and a timeline of its own, so that no node, archive or consumer of WAL can

@@ -120,9 +120,9 @@ func TestOrderRefusesBeforehand(t *testing.T) {
 	o := Order{DataDir: t.TempDir(), Free: map[cluster.NodeName]int64{"pg1": 9 << 30, "pg2": 2 << 30}}
 	os.WriteFile(filepath.Join(o.DataDir, "PG_VERSION"), []byte("18\n"), 0o600)
 	for want, change := range map[string]func(*backup.Found){
-		"<nil>":               func(f *backup.Found) { f.WALBytes = 50 << 30 },
-		"from Postgres 17":    func(f *backup.Found) { f.Line.Postgres = 17 },
-		"pg2 has 2.0 GB free": func(f *backup.Found) { f.DataBytes = 2 << 30 },
+		"<nil>":             func(f *backup.Found) { f.WALBytes = 50 << 30 },
+		"from Postgres 17":  func(f *backup.Found) { f.Line.Postgres = 17 },
+		"pg2 has 2 GB free": func(f *backup.Found) { f.DataBytes = 2 << 30 },
 	} {
 		f := backup.Found{RestorePlan: &backup.RestorePlan{Line: &backup.Repository{Postgres: 18}, Base: backup.BaseBackup{Bytes: 1 << 30}}, DataBytes: 1 << 30}
 		if change(&f); !strings.Contains(fmt.Sprint(o.check(f)), want) {

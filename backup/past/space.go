@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/internal/fsinfo"
-	"github.com/pgquorum/pgquorum/internal/progress"
 )
 
 // checkSpace fails unless bytes fit into dir, and leave a node on that volume enough to go on.
@@ -27,7 +27,7 @@ func checkFits(where string, free, needed int64) error {
 		return nil
 	}
 	return fmt.Errorf("too little space for the restored data: %s has %s free, and needs %s: enlarge the volume, or free space on it",
-		where, progress.Size(free), progress.Size(needed))
+		where, bytesize.Format(free), bytesize.Format(needed))
 }
 
 func sizeOf(dir string) (bytes int64, err error) {

@@ -8,16 +8,18 @@ import (
 	"io"
 	"io/fs"
 	"os"
+
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 )
 
 // ErrTooLarge means that the input goes on beyond its limit.
 var ErrTooLarge = errors.New("it is too large")
 
-// ReadAll reads up to limit bytes, a multiple of a megabyte, and fails if there are more.
+// ReadAll reads up to limit bytes, and fails if there are more.
 func ReadAll(r io.Reader, limit int64) ([]byte, error) {
 	text, err := io.ReadAll(io.LimitReader(r, limit+1))
 	if int64(len(text)) > limit {
-		return nil, fmt.Errorf("%w: the limit is %d MB", ErrTooLarge, limit>>20)
+		return nil, fmt.Errorf("%w: the limit is %s", ErrTooLarge, bytesize.Format(limit))
 	}
 	return text, err
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"math"
 	"time"
+
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 )
 
 const (
@@ -36,58 +38,19 @@ func (m *meter) observe(now time.Time, done int64) {
 
 // note describes the last sample. A total that is zero, or was an estimate and has been passed, is left out.
 func (m *meter) note(total int64) string {
-	text := Size(m.done)
+	text := bytesize.Format(m.done)
 	if total > 0 && m.done <= total {
-		u := unitFor(float64(total))
-		text = u.number(m.done) + " of " + Size(total)
+		text = bytesize.Part(m.done, total)
 	}
 	if m.at.Sub(m.began) < minMeasured {
 		return text
 	}
 	rate := m.bytes / m.seconds
-	text += ", " + formatRate(rate)
+	text += ", " + bytesize.Format(int64(math.Round(rate))) + "/s"
 	if left := float64(total-m.done) / rate; m.done < total && left < maxEstimate.Seconds() {
 		text += ", " + formatSeconds(int(math.Ceil(left))) + " left"
 	}
 	return text
-}
-
-// unit is a power of 1024, as in the settings of Postgres.
-type unit struct {
-	name     string
-	bytes    float64
-	decimals int
-}
-
-func unitFor(bytes float64) unit {
-	switch {
-	case bytes >= 1<<40:
-		return unit{"TB", 1 << 40, 2}
-	case bytes >= 1<<30:
-		return unit{"GB", 1 << 30, 1}
-	case bytes >= 1<<20:
-		return unit{"MB", 1 << 20, 0}
-	}
-	return unit{"kB", 1 << 10, 0}
-}
-
-func (u unit) number(bytes int64) string {
-	scale := math.Pow10(u.decimals)
-	return fmt.Sprintf("%.*f", u.decimals, math.Floor(float64(bytes)/u.bytes*scale)/scale)
-}
-
-// Size formats a number of bytes, rounded down: 321 MB, 1.5 GB.
-func Size(bytes int64) string {
-	u := unitFor(float64(bytes))
-	return u.number(bytes) + " " + u.name
-}
-
-func formatRate(rate float64) string {
-	u := unitFor(rate)
-	if rate < 9.95*u.bytes {
-		return fmt.Sprintf("%.1f %s/s", rate/u.bytes, u.name)
-	}
-	return fmt.Sprintf("%.0f %s/s", rate/u.bytes, u.name)
 }
 
 func formatSeconds(s int) string {

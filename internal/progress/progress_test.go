@@ -25,12 +25,12 @@ func TestNote(t *testing.T) {
 		{[]int64{236 * mb, 281 * mb}, 0, "281 MB, 45 MB/s"},
 		{[]int64{236 * mb, 281 * mb}, 250 * mb, "281 MB, 45 MB/s"},
 		{[]int64{100 * mb, 200 * mb, 5 * mb}, 321 * mb, "5 of 321 MB"},
-		{[]int64{mb, mb}, 321 * mb, "1 of 321 MB, 0.0 kB/s"},
-		{[]int64{mb, mb + 1}, 321 * mb, "1 of 321 MB, 0.0 kB/s"},
+		{[]int64{mb, mb}, 321 * mb, "1 of 321 MB, 0 B/s"},
+		{[]int64{mb, mb + 1}, 321 * mb, "1 of 321 MB, 1 B/s"},
 		{[]int64{1 << 10, 101 << 10}, 900 << 10, "101 of 900 kB, 100 kB/s, 8 s left"},
-		{[]int64{gb, gb + 5*mb/2}, 5 * gb / 2, "1.0 of 2.5 GB, 2.5 MB/s, 10 min left"},
-		{[]int64{gb, gb + 100*mb}, 800 * gb, "1.0 of 800.0 GB, 100 MB/s, 2 h 16 min left"},
-		{[]int64{512 * gb, 514 * gb}, 2048 * gb, "0.50 of 2.00 TB, 2.0 GB/s, 13 min left"},
+		{[]int64{gb, gb + 5*mb/2}, 5 * gb / 2, "1 of 2.5 GB, 2.5 MB/s, 10 min left"},
+		{[]int64{gb, gb + 100*mb}, 800 * gb, "1.09 of 800 GB, 100 MB/s, 2 h 16 min left"},
+		{[]int64{512 * gb, 514 * gb}, 2048 * gb, "0.5 of 2 TB, 2 GB/s, 13 min left"},
 	} {
 		var m meter
 		for i, done := range c.samples {
@@ -50,7 +50,7 @@ func TestRateIsSmoothed(t *testing.T) {
 		seconds int
 		rate    int64
 		want    string
-	}{{60, 100 * mb, " 100 MB/s"}, {1, 0, " 90 MB/s"}, {60, 20 * mb, " 20 MB/s"}} {
+	}{{60, 100 * mb, " 100 MB/s"}, {1, 0, " 90.4 MB/s"}, {60, 20 * mb, " 20.1 MB/s"}} {
 		for range c.seconds {
 			now, done = now.Add(time.Second), done+c.rate
 			m.observe(now, done)
@@ -75,11 +75,11 @@ func TestReport(t *testing.T) {
 		}
 	}
 	run(6)
-	if want := []string{"copying", "copying: 1 of 6 MB", "copying: 5 of 6 MB, 4.0 MB/s, 1 s left", "copying: 6 of 6 MB, 4.0 MB/s"}; !slices.Equal(shown, want) || logged.Len() > 0 {
+	if want := []string{"copying", "copying: 1 of 6 MB", "copying: 5 of 6 MB, 4 MB/s, 1 s left", "copying: 6 of 6 MB, 4 MB/s"}; !slices.Equal(shown, want) || logged.Len() > 0 {
 		t.Errorf("shown %q, logged %q", shown, &logged)
 	}
 	run(4 * 75)
-	if text := logged.String(); strings.Count(text, "\n") != 3 || !strings.Contains(text, `step=copying done="41 of 300 MB, 4.0 MB/s, 65 s left"`) {
+	if text := logged.String(); strings.Count(text, "\n") != 3 || !strings.Contains(text, `step=copying done="41 of 300 MB, 4 MB/s, 65 s left"`) {
 		t.Errorf("logged in 75 s:\n%s", text)
 	}
 }

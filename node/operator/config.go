@@ -16,6 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgformat/confsync"
 )
@@ -169,7 +170,7 @@ func (s *Service) changeConfig(ctx context.Context, op cluster.Op, r cluster.Con
 			text := fmt.Sprintf("the configuration is already so (version %d)", now.Version)
 			return observeConfigEffect(ctx, s.awaitConfig(ctx), s.NodeConfig).answer(op, r, nil, []string{text})
 		case now.Values.With(edits).Size() > cluster.ConfigBytesMax:
-			return refusal(fmt.Errorf("the configuration may have at most %d kB", cluster.ConfigBytesMax>>10))
+			return refusal(fmt.Errorf("the configuration may have at most %s", bytesize.Format(cluster.ConfigBytesMax)))
 		}
 		err = checkEdits(ctx, s.opt.Config, edits)
 		// A rollback returns to what was checked before, and must work while Postgres is down.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/internal/proc"
 	"github.com/pgquorum/pgquorum/internal/progress"
 	"github.com/pgquorum/pgquorum/pgformat/pages"
@@ -230,7 +231,7 @@ func (s *Scrubber) step(ctx context.Context) error {
 	case len(s.Suspects)+len(s.inquired()) > 0:
 		return s.judgeSuspects(ctx)
 	case s.complete:
-		s.opt.Log.Info("all pages were read", "data", progress.Size(s.Pass.Done), "invalid", len(s.Damage))
+		s.opt.Log.Info("all pages were read", "data", bytesize.Format(s.Pass.Done), "invalid", len(s.Damage))
 		s.Pass, s.complete, s.note, s.failure, s.Ended = nil, false, "", "", time.Now().UnixMilli()
 		return nil
 	case s.Pass != nil:

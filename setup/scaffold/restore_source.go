@@ -20,8 +20,8 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/backup/bucket"
-	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/internal/mounts"
 	"github.com/pgquorum/pgquorum/setup/composefile"
 	"github.com/pgquorum/pgquorum/setup/swap"
@@ -174,7 +174,7 @@ func (s restoreSource) find(ctx context.Context, target backup.RecoveryTarget) (
 	if err != nil {
 		return restorable{}, err
 	}
-	description := fmt.Sprintf("Found %s in %s: %s, last written %s.\n", found.Line.ID, s.shown, cluster.ApproxSize(uint64(found.Base.Bytes)), shownTime(lastWrite))
+	description := fmt.Sprintf("Found %s in %s: %s, last written %s.\n", found.Line.ID, s.shown, bytesize.Format(found.Base.Bytes), shownTime(lastWrite))
 	if !found.LastCommit.IsZero() {
 		description += "The last commit to be restored is that of " + shownTime(found.LastCommit) + ".\n"
 	}
@@ -225,7 +225,7 @@ func (s restoreSource) offerChoice(ctx context.Context, target backup.RecoveryTa
 		}
 		size := "no base backup"
 		if len(bases) > 0 {
-			size = cluster.ApproxSize(uint64(bases[len(bases)-1].Bytes))
+			size = bytesize.Format(uint64(bases[len(bases)-1].Bytes))
 		}
 		target.Line = repo.ID
 		fmt.Fprintf(table, "  --restore %s\t%s\t%s\t%s\t%d\t%q\n", swap.ShellWord(target.String()), size, shownTime(repo.Began), shownTime(lastWrite), repo.Postgres, repo.Cluster)

@@ -17,6 +17,7 @@ import (
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 )
 
 const (
@@ -108,7 +109,7 @@ func TestRestoreOfSeveralClusters(t *testing.T) {
 	p.swap("--backup ./backups")
 	p.addBackups("backups/db", "aaaaaaaa-17", 17, 900<<20, "")
 	p.addBackups("backups/db", "bbbbbbbb-15", 15, 30<<20, "")
-	p.refuses(restoreLatest, "--restore aaaaaaaa-17@latest  "+cluster.ApproxSize(900<<20)+"  2026-03-02T08:00:00Z  2026-03-02T08:00:00Z")
+	p.refuses(restoreLatest, "--restore aaaaaaaa-17@latest  "+bytesize.Format(900<<20)+"  2026-03-02T08:00:00Z  2026-03-02T08:00:00Z")
 	p.refuses("--from compose.yml --restore cccccccc-17@latest", "backups/db has no backups of cccccccc-17")
 	p.refuses("--from compose.yml --restore bbbbbbbb-15@latest", "go back to an image of 15")
 	p.swap("--restore aaaaaaaa-17@latest")

@@ -17,6 +17,7 @@ import (
 	"syscall"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/internal/durable"
 	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/kit"
@@ -79,7 +80,7 @@ func (n *spaceNeed) check(free uint64) error {
 		return nil
 	}
 	return fmt.Errorf("the only data node keeps its old data beside the new until `pgquorum upgrade --finish`. That needs %s in %s, which has %s free: "+
-		"enlarge that volume, or free %s on it", cluster.ApproxSize(needed), n.path, cluster.ApproxSize(free), cluster.ApproxSize(needed-free))
+		"enlarge that volume, or free %s on it", bytesize.Format(needed), n.path, bytesize.Format(free), bytesize.Format(needed-free))
 }
 
 // measure returns the needs by device.

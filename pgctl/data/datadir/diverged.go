@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/internal/durable"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
@@ -70,7 +71,7 @@ func (d *Dir) SaveDiverged(c wal.Control, fork cluster.LSN) (left int, err error
 	}
 	kept := save[:min(len(save), max(1, maxSaved/int(c.WALSegmentSize)))]
 	if s, err := d.Space(); err == nil && s.Known && s.Free < 2*size*uint64(len(kept)) { // the node needs the space more
-		return 0, fmt.Errorf("it takes %d MB, and only %d MB are free", size*uint64(len(kept))>>20, s.Free>>20)
+		return 0, fmt.Errorf("it takes %s, and only %s are free", bytesize.Format(size*uint64(len(kept))), bytesize.Format(s.Free))
 	}
 	if err := pruneDiverged(filepath.Dir(dir), dir); err != nil {
 		return 0, err

@@ -18,6 +18,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/internal/durable"
 	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
@@ -205,7 +206,7 @@ func (i Image) copy(ctx context.Context, root string, files []file, libraries []
 		return fmt.Errorf("read the free space: %w", err)
 	}
 	if volume.Free < freeSpaceFactor*size {
-		return fmt.Errorf("its %d MB are copied only where %d MB are free, and the volume has %d", size>>20, freeSpaceFactor*size>>20, volume.Free>>20)
+		return fmt.Errorf("its %s are copied only where %s are free, and the volume has %s", bytesize.Format(size), bytesize.Format(freeSpaceFactor*size), bytesize.Format(volume.Free))
 	}
 	for _, f := range files {
 		if err := errors.Join(ctx.Err(), copyFile(f.path, filepath.Join(root, f.path))); err != nil {

@@ -13,6 +13,7 @@ import (
 	"syscall"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/internal/durable"
 	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
@@ -144,7 +145,7 @@ func checkFits(from, to string) error {
 		return err
 	}))
 	if err == nil && volume.Free < needed {
-		return fmt.Errorf("%s has %d MB free, and needs %d MB: enlarge the volume, or free space on it", filepath.Dir(to), volume.Free>>20, needed>>20)
+		return fmt.Errorf("%s has %s free, and needs %s: enlarge the volume, or free space on it", filepath.Dir(to), bytesize.Format(volume.Free), bytesize.Format(needed))
 	}
 	return err
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/pgctl/replication/slots"
 )
 
@@ -21,7 +22,7 @@ var Archiver = Check{
 			return cluster.Problem{}
 		}
 		return cluster.Problem{
-			Summary: fmt.Sprintf("%d MB of WAL are waiting to be archived", waiting>>20),
+			Summary: fmt.Sprintf("%s of WAL are waiting to be archived", bytesize.Format(waiting)),
 			Remedy:  "fix archive_command, or set it to /bin/true if no archive is needed",
 		}
 	},

@@ -21,7 +21,7 @@ func TestRetainedWAL(t *testing.T) {
 		free                uint64
 		want                string
 	}{
-		{slot, "1073741824", "0", 900 * gb, "1024 MB of WAL are retained for the inactive replication slot reports"},
+		{slot, "1073741824", "0", 900 * gb, "1 GB of WAL are retained for the inactive replication slot reports"},
 		{slot, "104857600", "0", gb / 2, "100 MB"},
 		{slot, "104857600", "0", 9 * gb, ""},
 		{slot, "", "0", gb, ""},

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/pgctl/replication/slots"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
@@ -23,7 +24,7 @@ var RetainedWAL = Check{
 			return cluster.Problem{}
 		}
 		return cluster.Problem{
-			Summary: fmt.Sprintf("%d MB of WAL are retained for the inactive replication slot %s", kept>>20, slot),
+			Summary: fmt.Sprintf("%s of WAL are retained for the inactive replication slot %s", bytesize.Format(kept), slot),
 			Remedy:  "start its consumer, or SELECT pg_catalog.pg_drop_replication_slot(" + conf.QuoteLiteral(slot) + ")",
 		}
 	},

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/internal/cgroup"
 	"github.com/pgquorum/pgquorum/internal/durable"
 	"github.com/pgquorum/pgquorum/pgctl/data/hacleanup"
@@ -167,7 +168,7 @@ func (m *Manager) checkSettingsFiles(ctx context.Context, files *confsync.Files,
 	}
 	// A dry start allocates no shared memory, so it cannot fail for lack of it.
 	if limit := memoryLimit(); v.err == nil && slices.Contains(changed, "shared_buffers") && limit > 0 && v.sharedMB > limit>>20 {
-		return fmt.Errorf("that needs %d MB of shared memory, and %s has %d MB of memory", v.sharedMB, m.Node, limit>>20)
+		return fmt.Errorf("that needs %s of shared memory, and %s has %s of memory", bytesize.Format(v.sharedMB<<20), m.Node, bytesize.Format(limit))
 	}
 	if v.err != nil {
 		return v.err

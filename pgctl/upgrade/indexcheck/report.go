@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/pgctl/upgrade/versions"
 )
 
@@ -17,7 +18,7 @@ import (
 // fails the check. Epoch is zero on a standby, which can rebuild nothing.
 
 func (i index) String() string {
-	return fmt.Sprintf("%s in database %s (%s)", i.name, i.db, cluster.ApproxSize(uint64(i.size)))
+	return fmt.Sprintf("%s in database %s (%s)", i.name, i.db, bytesize.Format(i.size))
 }
 
 const lastFailure = ". Last time, one of them could not be rebuilt: "
