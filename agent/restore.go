@@ -15,10 +15,9 @@ package agent
 import (
 	"cmp"
 	"fmt"
-	"regexp"
-	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/shellword"
 )
 
 // beginRestore takes the first step, on the serving primary.
@@ -48,7 +47,7 @@ func (m *Machine) onRestoreAnswer(a cluster.Response) {
 		plan := fmt.Sprintf("%s\n%s restores the data while clients keep working. Then all sessions end, "+
 			"and it has the only copy until the others have cloned it. %s keeps the present data for --undo.\n"+
 			"Nothing was done yet. To do it: pgquorum restore --at %s --may-lose-commits",
-			a.Msg, m.st.NameOf(restorer), m.opt.Name, shellWord(r.RestoreTo))
+			a.Msg, m.st.NameOf(restorer), m.opt.Name, shellword.Quote(r.RestoreTo))
 		m.answer(r.from, r.ID, toConfirm(done(plan)))
 	case !m.serves() || m.stop.begun || m.handover.active():
 		m.upgradeFailed("the primary is changing")
@@ -56,16 +55,6 @@ func (m *Machine) onRestoreAnswer(a cluster.Response) {
 		m.upgrade.attempt = upgradeAttempt{}
 		m.handover.begin(m, handoverOrder{kind: handoverForRestore, target: restorer, request: &r.Request, from: r.from})
 	}
-}
-
-var plainWord = regexp.MustCompile(`^[\w@:/.+-]+$`)
-
-// shellWord quotes text, if necessary, for a command that the operator will paste into a shell.
-func shellWord(text string) string {
-	if plainWord.MatchString(text) {
-		return text
-	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }
 
 // mayReplaceAlternate reports whether a restore may begin here, which first deletes the alternate data directory. The

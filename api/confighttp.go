@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgformat/guc"
 )
 
@@ -273,10 +274,8 @@ func (f *httpHandler) stateAfter(ctx context.Context, before *cluster.State, c *
 		if s.Config().Version > before.Config().Version || remainingChanges(s.Config().Values, c) == nil {
 			return s
 		}
-		select {
-		case <-ctx.Done():
+		if !poll.Sleep(ctx, patchSettlePoll) {
 			return s
-		case <-time.After(patchSettlePoll):
 		}
 	}
 }

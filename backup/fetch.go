@@ -22,6 +22,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/internal/durable"
 	"github.com/pgquorum/pgquorum/internal/fsinfo"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
@@ -393,10 +394,7 @@ func (f *fetcher) fetch(ctx context.Context, name, to string) (key string, err e
 		if isFinal(err) || errors.Is(err, bucket.ErrNoKey) || ctx.Err() != nil || try == fetchAttempts {
 			return key, err
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(time.Duration(try) * time.Second):
-		}
+		poll.Sleep(ctx, time.Duration(try)*time.Second)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/bytesize"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // `pgquorum backup` returns once the primary has taken the request. With --wait it then polls the status until that
@@ -55,7 +56,7 @@ func (c Call) awaitBackup(ctx context.Context) (string, error) {
 			return text, nil
 		}
 		printer.show(text, time.Now())
-		if !sleep(ctx, progressPoll) {
+		if !poll.Sleep(ctx, progressPoll) {
 			return "", ctx.Err()
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // `pgquorum demote` turns a cluster into a standby cluster: its primary stops for good, and each node then streams from
@@ -24,7 +25,7 @@ func (c Call) awaitDemotion(ctx context.Context, before status.Doc) (string, err
 	anyData := cloneWait{begun: true, cloned: true} // as if a clone had finished, so that streaming alone ends the wait
 	for w := anyData; len(left) > 0; {
 		name := left[0].Name
-		if !sleep(ctx, progressPoll) {
+		if !poll.Sleep(ctx, progressPoll) {
 			return "", fmt.Errorf("demote: it is final, but %s does not stream yet: see pgquorum status", name)
 		}
 		d, err := node.status(ctx)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // A switchover, an upgrade or a restart may take long, and the node answers only at the end. So the command polls the
@@ -104,7 +105,7 @@ func (c Call) follow(ctx context.Context, observe progress) (stop func()) {
 	var polling sync.WaitGroup
 	polling.Go(func() {
 		node, printer := c.client(), c.progressPrinter()
-		for sleep(ctx, progressPoll) {
+		for poll.Sleep(ctx, progressPoll) {
 			if d, err := node.status(ctx); err == nil {
 				for _, text := range observe(d) {
 					printer.show(text, time.Now())
@@ -115,16 +116,6 @@ func (c Call) follow(ctx context.Context, observe progress) (stop func()) {
 	return func() {
 		cancel()
 		polling.Wait()
-	}
-}
-
-// sleep waits, and reports whether ctx is still alive.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
 	}
 }
 

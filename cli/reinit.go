@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // `pgquorum reinit` has a standby clone its data again, and polls the status until it streams. That it streams proves
@@ -25,7 +26,7 @@ const reinitGrace = 30 * time.Second
 
 func (c Call) awaitClone(ctx context.Context, before status.Doc, name string) error {
 	node, printer, w := c.client(), c.progressPrinter(), cloneWait{dataCopy: memberNamed(before, name).DataCopy}
-	for sleep(ctx, progressPoll) {
+	for poll.Sleep(ctx, progressPoll) {
 		d, err := node.status(ctx)
 		if ctx.Err() != nil {
 			break

@@ -15,6 +15,7 @@ import (
 	"github.com/pgquorum/pgquorum/api/verdict"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/command"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // `pgquorum status --wait` lets a script wait until there is a primary, or until the cluster is redundant: it can lose
@@ -47,7 +48,7 @@ func (c Call) awaitStatus(ctx context.Context, a command.Args) int {
 		case why == "":
 			return c.printStatus(d, a, exitOK)
 		}
-		if time.Now().Before(end) && sleep(ctx, progressPoll) {
+		if time.Now().Before(end) && poll.Sleep(ctx, progressPoll) {
 			printer.show("waiting: "+steps.describe(d, why, time.Now()), time.Now())
 			continue
 		}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/node"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/volume"
@@ -113,10 +114,7 @@ func (m departing) finish(ctx context.Context, stop <-chan struct{}) (stopped bo
 				return
 			}
 			m.log.Error("leaving the cluster", "err", err)
-			select {
-			case <-ctx.Done():
-			case <-time.After(departureRetry):
-			}
+			poll.Sleep(ctx, departureRetry)
 		}
 	}()
 	select {

@@ -19,6 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/bytesize"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/internal/progress"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/replication/pgremote"
@@ -181,10 +182,7 @@ func (f *Follower) Run(ctx context.Context, mayBegin func() error) {
 			f.publish(s)
 		}
 		<-f.turn
-		select {
-		case <-ctx.Done():
-		case <-time.After(stepInterval):
-		}
+		poll.Sleep(ctx, stepInterval)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
@@ -189,10 +190,8 @@ func (f *Follower) DropSlot(ctx context.Context) {
 		if all.dropSlot(ctx) == nil && f.update(func(r *record) { r.Slot = "" }) == nil {
 			f.opt.Log.Info("dropped the replication slot on the former source", "slot", f.opt.Slot)
 		}
-		select {
-		case <-ctx.Done():
+		if !poll.Sleep(ctx, dropSlotInterval) {
 			return
-		case <-time.After(dropSlotInterval):
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/gateway/pgsession"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
@@ -61,10 +62,7 @@ func (h *hbaCheck) delayRefusal(ctx context.Context, failure error) {
 func (d *authDelay) wait(ctx context.Context) {
 	delay := d.addWaiting(1)
 	defer d.addWaiting(-1)
-	select {
-	case <-time.After(delay):
-	case <-ctx.Done():
-	}
+	poll.Sleep(ctx, delay)
 }
 
 func (d *authDelay) addWaiting(n int) (delay time.Duration) {

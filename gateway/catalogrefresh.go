@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/gateway/pgsession"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // Keeps a "catalog" up to date: the gateway's summary of what the functions of one database may do to a session.
@@ -228,10 +229,7 @@ func (c catalogRefresh) read(ctx context.Context) (*pgsession.Catalog, error) {
 func (c catalogRefresh) cancelWithServer(ctx context.Context, cancel context.CancelFunc) {
 	defer cancel()
 	for ctx.Err() == nil && c.cs.g.withTable(func(t *routingTable) bool { return t.Serves(c.at, true) }) {
-		select {
-		case <-ctx.Done():
-		case <-time.After(heartbeatInterval):
-		}
+		poll.Sleep(ctx, heartbeatInterval)
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/lookup"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // The gateway's end of its "links": one TLS connection to the PID 1 of each node, authenticated by the gateway key. A
@@ -77,10 +78,7 @@ func (g *Gateway) maintainLink(ctx context.Context, n Node) {
 				g.handleNodeEvent(NodeKnown{Node: n.Name, Silent: true})
 			}
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(pause - time.Since(began)): // a silent old address must not make dials rarer
-		}
+		poll.Sleep(ctx, pause-time.Since(began)) // a silent old address must not make dials rarer
 		pause = min(2*pause, maxRedialDelay)
 	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
@@ -84,10 +85,8 @@ func (p *pathCheck) report(now time.Time) view.GatewayPath {
 func (g *Gateway) watchPath(ctx context.Context) {
 	var logins uint64
 	for pause := pathCheckInterval; ; {
-		select {
-		case <-ctx.Done():
+		if !poll.Sleep(ctx, pause+untilHeartbeat(time.Now())) {
 			return
-		case <-time.After(pause + untilHeartbeat(time.Now())): // an idle gateway wakes then anyway
 		}
 		logins, pause = g.checkPath(ctx, logins)
 	}

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // Gets a client a connection to a server. The routing machine (machine.go) decides under the gateway's lock, and must
@@ -176,10 +178,7 @@ func (s *proxyConn) dial(ctx context.Context, a Dial) error {
 	c, roundTrip, err := a.To.dial(ctx)
 	if err != nil {
 		s.dialFailures++
-		select {
-		case <-ctx.Done():
-		case <-time.After(retryDelayAfter(s.dialFailures)):
-		}
+		poll.Sleep(ctx, retryDelayAfter(s.dialFailures))
 		return err
 	}
 	s.dialedAt, s.dialTook = began, roundTrip

@@ -214,10 +214,8 @@ func (p procLimiter) run(ctx context.Context) {
 			p.setMaxProcs(all)
 			continue
 		}
-		select {
-		case <-ctx.Done():
+		if !poll.Sleep(ctx, idleDelay) {
 			return
-		case <-time.After(idleDelay):
 		}
 		if !p.idle.Load() {
 			continue

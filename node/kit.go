@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/internal/proc"
 )
 
@@ -61,10 +62,7 @@ func (k *kitSaver) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(retry):
-		}
+		poll.Sleep(ctx, retry)
 	}
 }
 
@@ -77,10 +75,7 @@ func (k *kitSaver) awaitTurn(ctx context.Context) {
 				return
 			}
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(kitPollInterval):
-		}
+		poll.Sleep(ctx, kitPollInterval)
 	}
 }
 

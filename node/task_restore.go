@@ -11,6 +11,7 @@ import (
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/backup/past"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/node/archive"
 )
 
@@ -56,9 +57,6 @@ func (n *node) sweepScratch(ctx context.Context) {
 		if err := past.Sweep(n.opt.Postgres.StateDir); err != nil {
 			n.log.Warn("could not delete the data of an interrupted dump", "err", err)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(time.Minute):
-		}
+		poll.Sleep(ctx, time.Minute)
 	}
 }

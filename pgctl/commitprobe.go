@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
@@ -55,10 +56,7 @@ func (p *Postgres) ProbeCommits(ctx context.Context, k int) (forged bool, err er
 			return true, nil
 		}
 		if !first.IsZero() {
-			select {
-			case <-time.After(probePause):
-			case <-ctx.Done():
-			}
+			poll.Sleep(ctx, probePause)
 		}
 	}
 	return false, nil

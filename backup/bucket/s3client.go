@@ -13,6 +13,8 @@ import (
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // minio-go signs and encodes the requests, but its own retries, region lookup and choice of endpoint do not suit every
@@ -144,9 +146,7 @@ func (s *s3Bucket) do(ctx context.Context, op string, call func(context.Context,
 		} else if !isRetryable(err) {
 			return err
 		}
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
+		if !poll.Sleep(ctx, delay) {
 			return fmt.Errorf("%w, after: %w", context.Cause(ctx), err)
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // An archived WAL segment must never be replaced by other content, even if two clusters write to the bucket at once.
@@ -88,9 +90,7 @@ func (in *intents) acquire(ctx context.Context, key string) ([]string, error) {
 				return nil, err
 			}
 		}
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
+		if !poll.Sleep(ctx, delay) {
 			return nil, ctx.Err()
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // A key of the replicated key-value store may have a time to live. The nodes' clocks differ, and their copies must not,
@@ -62,7 +63,7 @@ func (d *Service) Run(ctx context.Context) {
 				_ = d.Propose(c) // it is due again if it is lost
 			}
 		}
-		sleep(ctx, pollInterval)
+		poll.Sleep(ctx, pollInterval)
 		var timer <-chan time.Time
 		if next != 0 {
 			timer = time.After(next - time.Since(began))

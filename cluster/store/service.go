@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // A write to the key-value store is a command in the raft log, and raft does not answer a proposal. So each command
@@ -197,13 +198,6 @@ func (d *Service) Watch(ctx context.Context, prefix string, notify func(Entry) e
 			return nil
 		case <-changed:
 		}
-		sleep(ctx, pollInterval) // bounds the CPU time spent on scans under a flood
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
+		poll.Sleep(ctx, pollInterval) // bounds the CPU time spent on scans under a flood
 	}
 }

@@ -15,6 +15,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
 // The text of a statement does not show what the functions, procedures and triggers that it runs will do. One may leave
@@ -351,7 +353,7 @@ func readCatalog(b *Server, known *Catalog, timeout time.Duration) (*Catalog, er
 			return &same, nil
 		}
 	}
-	return queryCatalog(b, settings+strings.Replace(catalogSQL, ":builtin", quoteLiteral(watchedBuiltins()), 1))
+	return queryCatalog(b, settings+strings.Replace(catalogSQL, ":builtin", conf.QuoteLiteral(watchedBuiltins()), 1))
 }
 
 func queryCatalog(b *Server, sql string) (*Catalog, error) {

@@ -2,10 +2,7 @@
 
 package pgsession
 
-import (
-	"slices"
-	"strings"
-)
+import "slices"
 
 // Runs the gateway's own SQL in a client's session, unnoticed by the client. That happens on a running session
 // while it is idle, or on the next server before the client gets it. An "inspection" asks for the session's state, to
@@ -40,8 +37,6 @@ func encodeRun(name, sql string, types, values []byte) []byte {
 func encodeOwn(sql string, types, values []byte) []byte {
 	return slices.Concat(encodeRun(ownStatement, sql, types, values), encode('S', nil), closeOwn, encode('S', nil))
 }
-
-func quoteLiteral(ascii string) string { return "'" + strings.ReplaceAll(ascii, "'", "''") + "'" }
 
 // exchangePurpose is what the rows of an exchange are for.
 type exchangePurpose uint8

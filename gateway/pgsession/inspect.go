@@ -5,6 +5,8 @@ package pgsession
 import (
 	"slices"
 	"strings"
+
+	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
 // The text of a session's statements gives only a guess of its state: a function may have changed a setting unseen, and
@@ -81,7 +83,7 @@ func (s *Session) Inspect(planned bool) []byte {
 	}
 	s.doubtsHolds, s.uninspected = false, false
 	names := append([]string{"session_authorization", "role"}, s.customSettings...)
-	return encodeOwn(strings.Replace(inspectionSQL, ":names", quoteLiteral(strings.Join(names, " ")), 1), nil, nil)
+	return encodeOwn(strings.Replace(inspectionSQL, ":names", conf.QuoteLiteral(strings.Join(names, " ")), 1), nil, nil)
 }
 
 // finishInspection replaces what the text of statements has suggested by what the server has reported. After an error
@@ -168,5 +170,5 @@ func (s *Session) adoptSetting(name, literal string) {
 	case name == "search_path" && createsTemporary(literal):
 		s.pin(pinTemporary)
 	}
-	s.settings = withChange(s.settings, effect{setting: name, sql: "SELECT pg_catalog.set_config(" + quoteLiteral(name) + ", " + literal + ", false)"})
+	s.settings = withChange(s.settings, effect{setting: name, sql: "SELECT pg_catalog.set_config(" + conf.QuoteLiteral(name) + ", " + literal + ", false)"})
 }

@@ -5,6 +5,8 @@ package pgsession
 import (
 	"slices"
 	"strings"
+
+	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
 // Drivers prepare a statement once, and expect it to exist for the rest of the session. So the gateway keeps each Parse
@@ -162,7 +164,7 @@ func (s *Session) parseContext() string {
 		var calls []string
 		for _, name := range parseSettings {
 			if value, known := s.reported[name]; known {
-				calls = append(calls, "pg_catalog.set_config('"+name+"', "+quoteLiteral(value)+", true)")
+				calls = append(calls, "pg_catalog.set_config('"+name+"', "+conf.QuoteLiteral(value)+", true)")
 			}
 		}
 		s.context = "SELECT " + strings.Join(calls, ", ")

@@ -28,10 +28,15 @@ func Begin(shortest time.Duration) Pacer { return Pacer{shortest: shortest, bega
 
 // Next sleeps until the next check is due. It returns false if ctx ends first.
 func (p Pacer) Next(ctx context.Context) bool {
+	return Sleep(ctx, Interval(p.shortest, time.Since(p.began)))
+}
+
+// Sleep waits for d. It returns false if ctx ends first.
+func Sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():
 		return false
-	case <-time.After(Interval(p.shortest, time.Since(p.began))):
+	case <-time.After(d):
 		return true
 	}
 }

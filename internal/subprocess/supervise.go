@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/internal/proc"
 )
 
@@ -43,10 +44,7 @@ func Supervise(ctx context.Context, log *slog.Logger, what string, start func() 
 		if time.Since(began) > maxRestartDelay {
 			pause = minRestartDelay
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(pause):
-		}
+		poll.Sleep(ctx, pause)
 		pause = min(2*pause, maxRestartDelay)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/pgquorum/pgquorum/api"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 const (
@@ -33,10 +34,8 @@ type Heartbeat struct {
 // Run calls until ctx is cancelled.
 func (h *Heartbeat) Run(ctx context.Context) {
 	for {
-		select {
-		case <-ctx.Done():
+		if !poll.Sleep(ctx, h.step(ctx)) {
 			return
-		case <-time.After(h.step(ctx)):
 		}
 	}
 }

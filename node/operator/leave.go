@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // `pgquorum leave` ends a cluster, so that a single server can run on this node's volume. That is called a departure:
@@ -119,10 +120,8 @@ func (s leaver) awaitIndexes(ctx context.Context) error {
 		if err != nil || withdrawn == "" {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !poll.Sleep(ctx, rebuildInterval) {
 			return fmt.Errorf("%s still rebuilds %s: leave when pgquorum status no longer shows that", s.opt.Name, withdrawn)
-		case <-time.After(rebuildInterval):
 		}
 	}
 }

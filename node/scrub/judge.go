@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgformat/pages"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
@@ -58,10 +59,8 @@ func awaitCheckpoint(ctx context.Context, pg Server, dataDir string) error {
 	}
 	last, err := wal.ReadControl(dataDir)
 	for pause := time.Duration(0); err == nil && left > 0; pause = min(pause+100*time.Millisecond, 10*time.Second) {
-		select {
-		case <-ctx.Done():
+		if !poll.Sleep(ctx, pause) {
 			return ctx.Err()
-		case <-time.After(pause):
 		}
 		_ = pg.Checkpoint(ctx)
 		before := last.Checkpoint

@@ -17,6 +17,7 @@ import (
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/bytesize"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/internal/proc"
 	"github.com/pgquorum/pgquorum/internal/progress"
 	"github.com/pgquorum/pgquorum/pgformat/pages"
@@ -243,17 +244,10 @@ func (s *Scrubber) step(ctx context.Context) error {
 	case <-s.opt.After(min(idleInterval, cmp.Or(s.opt.Every, idleInterval))):
 	case p := <-s.opt.Server.Complaints():
 		if !s.hear(p) {
-			s.pause(ctx, reportInterval) // every failing query complains
+			poll.Sleep(ctx, reportInterval) // every failing query complains
 		}
 	}
 	return nil
-}
-
-func (s *Scrubber) pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }
 
 func (s *Scrubber) countError(ctx context.Context, err error) {
@@ -269,7 +263,7 @@ func (s *Scrubber) countError(ctx context.Context, err error) {
 			s.failure = fmt.Sprintf("%.300s", err)
 			s.publish()
 		}
-		s.pause(ctx, min(time.Duration(s.errors)*time.Second, time.Minute))
+		poll.Sleep(ctx, min(time.Duration(s.errors)*time.Second, time.Minute))
 	}
 }
 

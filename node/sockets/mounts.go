@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/pgquorum/pgquorum/internal/fdpass"
 	"github.com/pgquorum/pgquorum/internal/mounts"
 )
 
@@ -127,10 +128,7 @@ func sendFile(to *net.UnixConn, f *os.File) error {
 
 // passedFile returns the descriptor that has come with a message, or nil.
 func passedFile(control []byte, name string) *os.File {
-	var fds []int
-	if messages, _ := unix.ParseSocketControlMessage(control); len(messages) == 1 {
-		fds, _ = unix.ParseUnixRights(&messages[0])
-	}
+	fds := fdpass.Received(control)
 	if len(fds) == 0 {
 		return nil
 	}

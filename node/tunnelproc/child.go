@@ -15,6 +15,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/config/certs"
 	"github.com/pgquorum/pgquorum/gateway"
+	"github.com/pgquorum/pgquorum/internal/fdpass"
 	"github.com/pgquorum/pgquorum/internal/subprocess"
 )
 
@@ -69,11 +70,7 @@ func receive(queue *net.UnixConn, buffer []byte) (c *net.TCPConn, o Order, err e
 	if err := json.Unmarshal(buffer[:n], &o); err != nil {
 		return nil, o, err
 	}
-	messages, _ := unix.ParseSocketControlMessage(rights[:rightsSize])
-	if len(messages) != 1 {
-		return nil, o, errNoSocket
-	}
-	fds, _ := unix.ParseUnixRights(&messages[0])
+	fds := fdpass.Received(rights[:rightsSize])
 	if len(fds) != 1 {
 		return nil, o, errNoSocket
 	}

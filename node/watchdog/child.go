@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fdpass"
 	"github.com/pgquorum/pgquorum/internal/logqueue"
 	"github.com/pgquorum/pgquorum/internal/proc"
 )
@@ -131,7 +132,7 @@ func (c *child) readMessages() (quit bool, err error) {
 			return true, nil
 		}
 		answer := message{kind: kindAck, seq: m.seq}
-		if !c.handle(m, descriptors(oob[:oobn])) {
+		if !c.handle(m, fdpass.Received(oob[:oobn])) {
 			answer.kind = kindRefuse
 		}
 		c.send(answer)
@@ -229,21 +230,6 @@ func (c *child) send(m message) {
 	if c.socket >= 0 {
 		_ = unix.Sendmsg(c.socket, m.encode(), nil, nil, unix.MSG_NOSIGNAL) // a full or closed socket: PID 1 is not reading
 	}
-}
-
-func descriptors(oob []byte) []int {
-	messages, err := unix.ParseSocketControlMessage(oob)
-	if err != nil {
-		return nil
-	}
-	var fds []int
-	for _, m := range messages {
-		got, err := unix.ParseUnixRights(&m)
-		if err == nil {
-			fds = append(fds, got...)
-		}
-	}
-	return fds
 }
 
 func boolArg(b bool) uint64 {

@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/internal/proc"
 )
 
@@ -347,10 +348,7 @@ func Supervise(ctx context.Context, opt Options, changed func(*Client, error)) {
 		if time.Since(started) > maxRestartDelay {
 			pause = minRestartDelay
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(pause):
-		}
+		poll.Sleep(ctx, pause)
 		pause = min(2*pause, maxRestartDelay)
 	}
 }

@@ -36,7 +36,7 @@ func SyncNames(names []string, k int) (string, error) {
 		if n == "" || len(n) > 63 || strings.ContainsAny(n, "\n\r\x00") {
 			return "", fmt.Errorf("render synchronous_standby_names: bad name %q", n)
 		}
-		quoted[i] = `"` + strings.ReplaceAll(n, `"`, `""`) + `"`
+		quoted[i] = QuoteIdent(n)
 	}
 	return fmt.Sprintf("ANY %d (%s)", k, strings.Join(quoted, ", ")), nil
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/internal/lookup"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // Each peer has a goroutine that dials it whenever there is no link. A failed dial proves nothing: the name may be
@@ -147,10 +148,8 @@ func (t *Transport) redial(ctx context.Context, dead *link) (Redial, *link) {
 				return r, l
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if !poll.Sleep(ctx, redialPause) {
 			return RedialNoAnswer, nil
-		case <-time.After(redialPause):
 		}
 	}
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/connlimit"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // Raft and the agent, which decides what a node does, talk to the other nodes over "links": TLS connections that begin
@@ -249,10 +250,7 @@ func (t *Transport) acceptLoop() {
 		}
 		if err != nil {
 			t.warnThrottled("accept", "connection not accepted", "err", err)
-			select {
-			case <-t.ctx.Done():
-			case <-time.After(t.opts.BackoffMin):
-			}
+			poll.Sleep(t.ctx, t.opts.BackoffMin)
 			continue
 		}
 		if t.preAuth.Add(c) {

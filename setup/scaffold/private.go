@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/internal/shellword"
 	"github.com/pgquorum/pgquorum/setup/composefile"
 	"github.com/pgquorum/pgquorum/setup/swap"
 )
@@ -20,10 +21,10 @@ const gitIgnore = "# pgquorum init rewrites this file.\n*\n!/.gitignore\n!/" + s
 func (s *swapper) readme(image string) string {
 	var arguments strings.Builder
 	for _, name := range s.view.files {
-		arguments.WriteString(" --from " + swap.ShellWord(name))
+		arguments.WriteString(" --from " + shellword.Quote(name))
 	}
 	for _, name := range s.options.EnvFiles {
-		arguments.WriteString(" --env-file " + swap.ShellWord(name))
+		arguments.WriteString(" --env-file " + shellword.Quote(name))
 	}
 	text := fmt.Sprintf(`# The files of pgquorum for the service %s
 

@@ -17,6 +17,7 @@ import (
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/backup/restoreorder"
 	"github.com/pgquorum/pgquorum/cluster/command"
+	"github.com/pgquorum/pgquorum/internal/shellword"
 	"github.com/pgquorum/pgquorum/setup/composefile"
 	"github.com/pgquorum/pgquorum/setup/swap"
 )
@@ -54,7 +55,7 @@ func newRestoreRequest(s *swapper, args command.Args, shell composefile.Variable
 	r := restoreRequest{swapper: s, shell: shell}
 	if !args.Given(command.RestoreTarget) {
 		if shell[restoreVariable] != "" {
-			return r, fmt.Errorf("init does not read %s: use --restore %s (%w)", restoreVariable, swap.ShellWord(shell[restoreVariable]), ErrUsage)
+			return r, fmt.Errorf("init does not read %s: use --restore %s (%w)", restoreVariable, shellword.Quote(shell[restoreVariable]), ErrUsage)
 		}
 		return r, nil
 	}

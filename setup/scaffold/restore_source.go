@@ -23,6 +23,7 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/internal/mounts"
+	"github.com/pgquorum/pgquorum/internal/shellword"
 	"github.com/pgquorum/pgquorum/setup/composefile"
 	"github.com/pgquorum/pgquorum/setup/swap"
 )
@@ -120,7 +121,7 @@ func (r restoreRequest) backupDirectory(onHost, mountTable string) (string, erro
 	other, err := firstOwnedByOther(dir, uid)
 	if err == nil && other != "" {
 		err = fmt.Errorf("the service runs as user %d, and %s belongs to another: sudo chown -R %[1]d %[3]s",
-			uid, path.Join(onHost, relative(dir, other)), swap.ShellWord(onHost))
+			uid, path.Join(onHost, relative(dir, other)), shellword.Quote(onHost))
 	}
 	return dir, err
 }
@@ -228,7 +229,7 @@ func (s restoreSource) offerChoice(ctx context.Context, target backup.RecoveryTa
 			size = bytesize.Format(uint64(bases[len(bases)-1].Bytes))
 		}
 		target.Line = repo.ID
-		fmt.Fprintf(table, "  --restore %s\t%s\t%s\t%s\t%d\t%q\n", swap.ShellWord(target.String()), size, shownTime(repo.Began), shownTime(lastWrite), repo.Postgres, repo.Cluster)
+		fmt.Fprintf(table, "  --restore %s\t%s\t%s\t%s\t%d\t%q\n", shellword.Quote(target.String()), size, shownTime(repo.Began), shownTime(lastWrite), repo.Postgres, repo.Cluster)
 	}
 	_ = table.Flush() // it writes to memory
 	return fmt.Errorf("%s has the backups of several clusters. Choose one; the newest may be an empty one that was started by mistake:\n\n%s", s.shown, list.String())

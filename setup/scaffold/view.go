@@ -18,7 +18,7 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/internal/bounded"
 	"github.com/pgquorum/pgquorum/internal/mounts"
-	"github.com/pgquorum/pgquorum/setup/swap"
+	"github.com/pgquorum/pgquorum/internal/shellword"
 )
 
 // view is as much of the host as init's container has mounted. Whatever a project needs beyond it has one remedy: a
@@ -169,25 +169,25 @@ func (v *view) widerCommand(missed unseenError, args command.Args, image string)
 		if !isElsewhere(name) {
 			continue
 		}
-		source := swap.ShellWord(name)
+		source := shellword.Quote(name)
 		if rest, inHome := strings.CutPrefix(name, "~"); inHome {
-			source = `"$HOME"` + swap.ShellWord(rest)
+			source = `"$HOME"` + shellword.Quote(rest)
 		}
-		options = append(options, fmt.Sprintf("--mount type=bind,readonly,src=%s,dst=%s", source, swap.ShellWord(path.Join("/", name))))
+		options = append(options, fmt.Sprintf("--mount type=bind,readonly,src=%s,dst=%s", source, shellword.Quote(path.Join("/", name))))
 	}
 	for _, name := range v.files {
-		flags += " --from " + project + swap.ShellWord(name)
+		flags += " --from " + project + shellword.Quote(name)
 	}
 	for _, name := range args.List(command.EnvFile) {
-		flags += " --env-file " + swap.ShellWord(v.typedFile(name))
+		flags += " --env-file " + shellword.Quote(v.typedFile(name))
 	}
 	for _, p := range []command.Param{command.Service, command.NodeCount, command.BackupTo, command.RestoreTarget} {
 		if args.Given(p) {
-			flags += " --" + p.FlagName() + " " + swap.ShellWord(args.Text(p))
+			flags += " --" + p.FlagName() + " " + shellword.Quote(args.Text(p))
 		}
 	}
 	if args.Given(command.Hosts) {
-		flags += " --hosts " + swap.ShellWord(strings.Join(args.List(command.Hosts), ","))
+		flags += " --hosts " + shellword.Quote(strings.Join(args.List(command.Hosts), ","))
 	}
 	for _, p := range []command.Param{command.Checksums, command.Build, command.Witness} {
 		if args.Given(p) {

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/internal/shellword"
 	"github.com/pgquorum/pgquorum/pgformat/guc"
 	"github.com/pgquorum/pgquorum/setup/composefile"
 	"github.com/pgquorum/pgquorum/volume/origin"
@@ -101,7 +102,7 @@ func (s server) errNoMount(dir string, swapped bool) error {
 	}
 	copied := "./" + s.Name + "-data"
 	l := lines{problem + ". Copy it out:\n"}
-	l.addf("  docker compose stop %s && docker compose cp -a %[1]s:%s %s\n", s.Name, shellWord(mountAt), copied)
+	l.addf("  docker compose stop %s && docker compose cp -a %[1]s:%s %s\n", s.Name, shellword.Quote(mountAt), copied)
 	l.addf("Add %s:%s to its volumes, and %s to your .gitignore and .dockerignore. Start it, check your data, and run init again.", copied, mountAt, path.Base(copied))
 	oldMount := s.mountOf(legacyDataDir)
 	switch {

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgquorum/pgquorum/internal/shellword"
 	"github.com/pgquorum/pgquorum/setup/composefile"
 )
 
@@ -27,7 +28,7 @@ func (t Target) loadingNote() lines {
 		return nil
 	}
 	return lines{"Compose does not find that file by itself. Put this line into .env, and leave out any -f from now on:\n\n  COMPOSE_FILE=" +
-		shellWord(t.composeFileValue()) + "\n"}
+		shellword.Quote(t.composeFileValue()) + "\n"}
 }
 
 func (v override) leaveCommand() string {
@@ -38,7 +39,7 @@ func (v override) leaveCommand() string {
 	if v.IsListed() {
 		remove = "echo '" + emptied + "' >"
 	}
-	return fmt.Sprintf("docker compose exec %s pgquorum leave && %s%s && docker compose up -d --remove-orphans", v.names[0], remove, shellWord(v.Override))
+	return fmt.Sprintf("docker compose exec %s pgquorum leave && %s%s && docker compose up -d --remove-orphans", v.names[0], remove, shellword.Quote(v.Override))
 }
 
 // explain says what will happen, and how to go back.
@@ -107,7 +108,7 @@ func (v override) notes() (l lines) {
 	if s.Build != nil && v.builds() {
 		var flags strings.Builder
 		for _, file := range v.files.users() {
-			flags.WriteString(" -f " + shellWord(file))
+			flags.WriteString(" -f " + shellword.Quote(file))
 		}
 		l.addf("The nodes use your image as it was last built. To build it: docker compose%s build %s", flags.String(), v.Service)
 	}

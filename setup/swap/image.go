@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgquorum/pgquorum/internal/shellword"
 	"github.com/pgquorum/pgquorum/pgformat/pgmajors"
 	"github.com/pgquorum/pgquorum/setup/composefile"
 )
@@ -136,15 +137,8 @@ func (s server) dockerfile() string {
 			`      *) echo "add PGDATA=$PGDATA to the environment of `+s.Name+`, and run pgquorum init again"; exit 1 ;; esac \`)
 	}
 	if s.User != "" { // a new volume gets the mode of its directory in the image
-		lines = append(lines, fmt.Sprintf(` && mkdir -p %s %s && chmod 1777 %[1]s %[2]s \`, shellWord(s.data.Path()), socketDir))
+		lines = append(lines, fmt.Sprintf(` && mkdir -p %s %s && chmod 1777 %[1]s %[2]s \`, shellword.Quote(s.data.Path()), socketDir))
 	}
 	lines = append(lines, " && pgquorum extension", "STOPSIGNAL SIGINT", `ENTRYPOINT ["pgquorum", "run"]`)
 	return strings.Join(append(lines, s.image.lines...), "\n") + "\n"
-}
-
-func shellWord(text string) string {
-	if regexp.MustCompile(`^[\w./:=@-]+$`).MatchString(text) {
-		return text
-	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgquorum/pgquorum/internal/shellword"
 	"github.com/pgquorum/pgquorum/setup/composefile"
 )
 
@@ -34,16 +35,13 @@ const optionsNote = "If you start this project with -p or --profile, add that to
 func (t Target) withOptions(text string) string {
 	compose, envFile := "docker compose ", ".env"
 	for _, envFile = range t.envFiles {
-		compose += "--env-file " + shellWord(envFile) + " "
+		compose += "--env-file " + shellword.Quote(envFile) + " "
 	}
 	if !t.project.Starts(t.server.Service) {
-		compose += "--profile " + shellWord(t.server.Profiles[0]) + " "
+		compose += "--profile " + shellword.Quote(t.server.Profiles[0]) + " "
 	}
 	return strings.NewReplacer("docker compose ", compose, " .env", " "+envFile).Replace(text)
 }
-
-// ShellWord quotes a word of a command that init prints.
-func ShellWord(text string) string { return shellWord(text) }
 
 // refusal is an error whose commands are complete.
 type refusal struct {

@@ -20,6 +20,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgquorum/pgquorum/internal/shellword"
 	"github.com/pgquorum/pgquorum/setup/composefile"
 )
 
@@ -52,7 +53,7 @@ func (o Options) machineNames() (names []string) {
 // nodeService has the same name on every machine.
 func (t Target) nodeService() string { return t.stem() + "-node" }
 
-func (t Target) deployCommand() string { return shellWord(path.Join(t.Dir, DeployFile)) }
+func (t Target) deployCommand() string { return shellword.Quote(path.Join(t.Dir, DeployFile)) }
 
 // machineDocument ends the override. It comes last, because the earlier documents replace the ports and networks.
 func (v override) machineDocument() lines {

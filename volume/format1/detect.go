@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // A cluster that release 950565f has formed may keep settings that are refused elsewhere. So a node has to find out
@@ -81,10 +82,8 @@ func probePeer(ctx context.Context, address string, client *tls.Config) bool {
 				return true
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if !poll.Sleep(ctx, redialInterval) {
 			return false
-		case <-time.After(redialInterval):
 		}
 	}
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/internal/durable"
 	"github.com/pgquorum/pgquorum/internal/fsinfo"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // When a user changes the image to a newer major version, the data needs binaries that the container no longer has. So
@@ -206,10 +207,8 @@ func lockDir(ctx context.Context, dir *os.File) error {
 		if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB); !errors.Is(err, unix.EWOULDBLOCK) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !poll.Sleep(ctx, 100*time.Millisecond) {
 			return fmt.Errorf("another process writes a kit: %w", ctx.Err())
-		case <-time.After(100 * time.Millisecond):
 		}
 	}
 }

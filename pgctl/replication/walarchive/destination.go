@@ -15,6 +15,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+
+	"github.com/pgquorum/pgquorum/internal/shellword"
 )
 
 // After a failover or a crash, a file may have to be archived that the archive has already, in whole or in part. Most
@@ -141,9 +143,8 @@ func (k *Reconciler) lookUp(ctx context.Context, name string, to destination) (l
 	}
 	scratch := filepath.Join(k.stateDir, "archived.tmp")
 	defer func() { _ = os.Remove(scratch) }()
-	quoted := "'" + strings.ReplaceAll(scratch, "'", `'\''`) + "'"
-	switch code, err := k.server.Shell(ctx, strings.NewReplacer("%%", "%", "%f", name, "%p",
-		quoted).Replace(to.existsCommand)); {
+	command := strings.NewReplacer("%%", "%", "%f", name, "%p", shellword.Quote(scratch)).Replace(to.existsCommand)
+	switch code, err := k.server.Shell(ctx, command); {
 	case err != nil || code == 1:
 		return notFound, err
 	case code != 0:

@@ -14,6 +14,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/data/collate"
 	"github.com/pgquorum/pgquorum/pgctl/upgrade/versions"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
@@ -347,10 +348,7 @@ func (c *check) verify(ctx context.Context, schema string, i index, v *Verdict) 
 		c.failed = true
 		return false, nil
 	}
-	select {
-	case <-time.After(time.Since(began)):
-	case <-ctx.Done():
-	}
+	poll.Sleep(ctx, time.Since(began))
 	return true, nil
 }
 
