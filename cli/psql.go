@@ -19,6 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/bounded"
 	"github.com/pgquorum/pgquorum/internal/libpq"
 	"github.com/pgquorum/pgquorum/internal/proc"
+	"github.com/pgquorum/pgquorum/internal/textfile"
 	"github.com/pgquorum/pgquorum/pgformat/perimeter"
 )
 
@@ -129,7 +130,7 @@ func (c Call) ClientEnv() []string { return libpq.ForSocket(c.psqlEnv(nil)) }
 // envOrFile returns a variable, or the content of the file that NAME_FILE names. An unreadable file counts as empty.
 func (c Call) envOrFile(name string) string {
 	text, _ := bounded.ReadSettingFile(c.Getenv(name + "_FILE"))
-	return cmp.Or(c.Getenv(name), strings.TrimSpace(string(text)))
+	return cmp.Or(c.Getenv(name), strings.TrimSpace(textfile.Decode(text)))
 }
 
 // dropRoot sets the real and saved IDs to the effective ones, so that psql cannot regain root.

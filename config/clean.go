@@ -3,12 +3,12 @@
 package config
 
 import (
-	"encoding/binary"
 	"regexp"
 	"slices"
 	"strings"
 	"unicode"
-	"unicode/utf16"
+
+	"github.com/pgquorum/pgquorum/internal/textfile"
 )
 
 // The same env file gives different values under Compose, `docker run --env-file` and Podman, and editors add carriage
@@ -19,7 +19,7 @@ import (
 // clean strips what editors, shells and `docker run --env-file` leave around a value. text is the value of the
 // variable, or the contents of its file.
 func (v variable) clean(text string) string {
-	text = trimInvisible(strings.ReplaceAll(decodeUTF16(text), "\r\n", "\n"))
+	text = trimInvisible(strings.ReplaceAll(decode(text), "\r\n", "\n"))
 	if v.isKeywordValue() {
 		text = trimInvisible(commentPattern.ReplaceAllString(text, ""))
 	}
@@ -82,23 +82,13 @@ var (
 	unexpandedReference = regexp.MustCompile(`\$\{\w+[^{}]*\}`)
 )
 
-// decodeUTF16 reads UTF-16 with a byte order mark, which Windows PowerShell writes. Other text is returned as it is.
-func decodeUTF16(text string) string {
-	var order binary.ByteOrder
-	switch {
-	case strings.HasPrefix(text, "\xff\xfe"):
-		order = binary.LittleEndian
-	case strings.HasPrefix(text, "\xfe\xff"):
-		order = binary.BigEndian
+// decode leaves a value of odd length as it is. That is no UTF-16, whatever it begins with, and a cluster's keys may be
+// derived from its bytes.
+func decode(value string) string {
+	if len(value)%2 != 0 {
+		return value
 	}
-	if order == nil || len(text)%2 != 0 {
-		return text
-	}
-	units := make([]uint16, len(text)/2)
-	for i := range units {
-		units[i] = order.Uint16([]byte(text[2*i : 2*i+2]))
-	}
-	return string(utf16.Decode(units))
+	return textfile.Decode(value)
 }
 
 // trimInvisible drops white space, byte order marks, zero-width spaces and the end-of-file mark of DOS at both ends.
@@ -137,8 +127,8 @@ func cleanList(text string) string {
 // describeStrayChars lists what clean would strip from a value, or returns "".
 func describeStrayChars(text string) string {
 	var found []string
-	if plain := decodeUTF16(text); plain != text || strings.HasPrefix(text, "\ufeff") {
-		found, text = append(found, "a byte order mark"), strings.TrimPrefix(plain, "\ufeff")
+	if plain := textfile.Decode(text); plain != text {
+		found, text = append(found, "a byte order mark"), plain
 	}
 	if text = strings.TrimRight(text, "\n"); strings.HasSuffix(text, "\r") {
 		found, text = append(found, "a carriage return"), strings.TrimRight(text, "\r\n")

@@ -21,6 +21,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/textfile"
 	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
@@ -323,7 +324,7 @@ func TestContractFlatRules(t *testing.T) {
 	}
 	for name, text := range map[string]string{
 		"pg_hba.conf": main + "host all all all md5\n", "d/staff": "bob, \"c d\" # who\r\n@more\n", "d/more": "+eve", "d/none": "",
-		"d/2.conf": confsync.BOM + "host @more all all reject\n", "d/10.conf": "local all all peer\n", "d/.x.conf": "nonsense",
+		"d/2.conf": textfile.Mark + "host @more all all reject\n", "d/10.conf": "local all all peer\n", "d/.x.conf": "nonsense",
 	} {
 		l.write(l.n.dataFile(name), text)
 	}

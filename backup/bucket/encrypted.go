@@ -12,6 +12,8 @@ import (
 	"unicode"
 
 	"filippo.io/age"
+
+	"github.com/pgquorum/pgquorum/internal/textfile"
 )
 
 // Encryption is a layer around any Bucket. Objects that the caller marks as private are encrypted on this machine, in
@@ -47,7 +49,7 @@ func parseKeys(text string) (ring keyring, err error) {
 	var words []string
 	for line := range strings.Lines(strings.ToUpper(text)) {
 		line, _, _ = strings.Cut(line, "#")
-		words = append(words, strings.FieldsFunc(line, func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(",\"'\ufeff", r) })...)
+		words = append(words, strings.FieldsFunc(line, func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(`,"'`+textfile.Mark, r) })...)
 	}
 	if len(words) == 0 && text != "" {
 		return ring, errors.New("holds no secret key: " + remedy)

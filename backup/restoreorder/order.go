@@ -16,6 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/bounded"
 	"github.com/pgquorum/pgquorum/internal/durable"
 	"github.com/pgquorum/pgquorum/internal/fsinfo"
+	"github.com/pgquorum/pgquorum/internal/textfile"
 )
 
 // Order is the path of a file with a recovery target, as in PGQUORUM_RESTORE_ONCE. The empty one is never pending.
@@ -45,7 +46,7 @@ func (o Order) Target() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("the file could not be deleted after the restore: %s: %w", dir, err)
 	}
-	target := strings.Trim(string(text), "\ufeff \t\r\n")
+	target := strings.TrimSpace(textfile.Decode(text))
 	_, err = backup.ParseRecoveryTarget(target)
 	if err != nil {
 		return "", fmt.Errorf("its content %w", err)

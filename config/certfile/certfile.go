@@ -12,9 +12,11 @@ import (
 	"log/slog"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/internal/bounded"
+	"github.com/pgquorum/pgquorum/internal/textfile"
 )
 
 // pollInterval paces the reads. Notifications would miss a network share, and a link that is replaced further up.
@@ -56,7 +58,7 @@ func readPEM(path string) ([]byte, error) {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("%w: mount its directory, and the target if it is a link", err)
 	}
-	return bytes.ReplaceAll(text, []byte("\ufeff"), nil), err // each part of a chain may have brought a BOM
+	return []byte(strings.ReplaceAll(textfile.Decode(text), textfile.Mark, "")), err // each part of a chain may have brought one
 }
 
 // Follow passes the certificate to use, at once and after each renewal until ctx ends. Call it without root's privileges, so

@@ -15,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/textfile"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
 	"github.com/pgquorum/pgquorum/pgformat/guc"
 )
@@ -74,9 +75,6 @@ type Line struct {
 	Invalid     bool  // a syntax error
 	Missing     error // the directive names a file that cannot be read
 }
-
-// BOM is the byte order mark that some editors put at the start of a file. Postgres takes it for an error.
-const BOM = "\xef\xbb\xbf"
 
 // Lines lists the lines of a settings file in the order in which Postgres reads them. Included files in the data
 // directory count as a part of the file. Other includes are the node's own, and only their directive is replicated.
@@ -294,15 +292,29 @@ func (f *Files) replaceLine(l Line, with string) {
 	}
 }
 
-// Repair removes byte order marks from the shared files, and comments out lines with syntax errors, which it returns. A
-// setting that has no line left gets its former value.
+// decode rewrites a file that has a byte order mark or is in UTF-16, since Postgres reads neither.
+func (f *Files) decode(path string) {
+	content, _ := f.ReadFile(path) // it has just been read
+	if text := textfile.Decode(content); text != string(content) {
+		f.change(path, text)
+	}
+}
+
+// Repair decodes the shared files, and comments out lines with syntax errors, which it returns. A setting that has no
+// line left gets its former value.
 func (f *Files) Repair(former cluster.ConfigValues) (invalid []Line) {
 	f.repairRules(cluster.FileHBA)
 	f.repairRules(cluster.FileIdent)
 	for _, file := range []cluster.ConfigFile{cluster.FileConf, cluster.FileAuto} {
 		lines, _ := f.Lines(file) // Values reports that
 		for _, l := range lines {
-			if text, found := strings.CutPrefix(l.Text, BOM); found && l.Shared {
+			if l.Number == 1 && l.Shared { // a byte order mark makes that line invalid, so it is listed
+				f.decode(l.Path)
+			}
+		}
+		lines, _ = f.Lines(file)
+		for _, l := range lines {
+			if text, found := strings.CutPrefix(l.Text, textfile.Mark); found && l.Shared {
 				f.replaceLine(l, text+"\n")
 			}
 		}

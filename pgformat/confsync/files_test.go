@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/textfile"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
@@ -46,7 +47,7 @@ func TestValuesAndApply(t *testing.T) {
 		"/data/conf.d/a.conf":        "work_mem = 8MB\njit = off",
 		"/etc/mine.conf":             "shared_buffers = 1GB\n",
 		"/data/postgresql.auto.conf": "wal_level = 'minimal'\napp.name = 'caf\xe9'\n",
-		"/data/pg_hba.conf":          BOM + "# caf\xe9\n",
+		"/data/pg_hba.conf":          textfile.Mark + "# caf\xe9\n",
 	})
 	found, err := f.Values()
 	want := cluster.ConfigValues{
@@ -74,7 +75,7 @@ func TestValuesAndApply(t *testing.T) {
 }
 
 func TestMistakesStayAsComments(t *testing.T) {
-	f := filesOf(disk{"/data/postgresql.conf": BOM + "# head\nwork_mem = banana\nwhat is this\n"})
+	f := filesOf(disk{"/data/postgresql.conf": textfile.Mark + "# head\nwork_mem = banana\nwhat is this\n"})
 	if bad := f.Repair(nil); len(bad) != 1 || bad[0].Number != 3 {
 		t.Errorf("invalid lines: %+v", bad)
 	}
@@ -91,10 +92,10 @@ func TestEditedSettings(t *testing.T) {
 	sealed := SealSettings(plain, "/data/postgresql.conf")
 	for text, want := range map[string]string{
 		sealed: "", plain + "jit = off\n": "", "\x00\x00": "",
-		sealed + "jit = off\n":                         "jit = off\n",
-		strings.Replace(sealed, "'5s'", "'9s'", 1):     "authentication_timeout = '9s'\n",
-		BOM + strings.ReplaceAll(sealed, "\n", "\r\n"): "",
-		"work_mem = 1MB # all new\n":                   "work_mem = 1MB # all new\n",
+		sealed + "jit = off\n":                                   "jit = off\n",
+		strings.Replace(sealed, "'5s'", "'9s'", 1):               "authentication_timeout = '9s'\n",
+		textfile.Mark + strings.ReplaceAll(sealed, "\n", "\r\n"): "",
+		"work_mem = 1MB # all new\n":                             "work_mem = 1MB # all new\n",
 	} {
 		if got := EditedSettings(text); got != want {
 			t.Errorf("got %q, want %q, from:\n%s", got, want, text)

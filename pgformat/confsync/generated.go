@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/textfile"
 )
 
 // SHOW config_file, hba_file and ident_file name files that pgquorum generates, and people edit the file that SHOW
@@ -51,7 +52,7 @@ func EditedSettings(text string) string {
 		return ""
 	}
 	var b strings.Builder
-	for line := range strings.Lines(strings.TrimPrefix(text, BOM)) {
+	for line := range strings.Lines(textfile.Decode(text)) {
 		line, sum, marked := strings.CutLast(strings.TrimSpace(line), mark+" ")
 		if marked && sum == checksum(line) {
 			continue
@@ -92,7 +93,7 @@ func UserLine(generated string, number int) int {
 // rendered is how its lines appear in a generated file. edited is false if the file is as it was generated, or was left
 // incomplete by a crash.
 func EditedRules(text, user, rendered string) (result string, edited bool) {
-	text = strings.TrimPrefix(text, BOM)
+	text = textfile.Decode(text)
 	body, sum, sealed := strings.Cut(text, footerText)
 	switch {
 	case sealed && sum == checksum(body)+mark+"\n", sealed != strings.Contains(text, headerText),

@@ -14,6 +14,7 @@ import (
 	"sync"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/textfile"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
@@ -271,7 +272,7 @@ func hasSources(value *string) bool { return value != nil && len(unpack(*value))
 
 func (f *Files) expandRules(file cluster.ConfigFile) (*expansion, error) {
 	content, err := f.ReadFile(f.Paths[file])
-	return expand(nodeRules{f, f.Paths[file], true}, ToText(strings.TrimPrefix(string(content), BOM)), !f.NoRuleIncludes), err
+	return expand(nodeRules{f, f.Paths[file], true}, ToText(textfile.Decode(content)), !f.NoRuleIncludes), err
 }
 
 // Text reads pg_hba.conf or pg_ident.conf as the cluster stores it, with the files in the data directory that it names.
@@ -285,7 +286,7 @@ func (f *Files) Text(file cluster.ConfigFile) (string, error) {
 
 // FlatRules returns a file that has the effect of this text at that path, and needs no other.
 func (f *Files) FlatRules(path, text string) string {
-	text = strings.TrimPrefix(text, BOM)
+	text = textfile.Decode(text)
 	for line := range strings.Lines(text) { // called every second, and most files name no other
 		if line[0] != '#' && (strings.Contains(line, "include") || strings.Contains(line, "@")) {
 			return FromText(expand(nodeRules{f, path, false}, ToText(text), !f.NoRuleIncludes).flat())
@@ -330,12 +331,12 @@ func (n nodeRules) write(name, text string) {
 	n.files.change(n.path(name), FromText(text))
 }
 
-// repairRules removes byte order marks from included files, which Postgres reads itself.
+// repairRules decodes the included files, which Postgres reads itself.
 func (f *Files) repairRules(file cluster.ConfigFile) {
 	x, _ := f.expandRules(file) // no file, no includes
-	for name, text := range x.used {
-		if rest, found := strings.CutPrefix(text, BOM); found && name != mainFile {
-			f.change(beside(f.Paths[file], FromText(name)), FromText(rest))
+	for name := range x.used {
+		if name != mainFile {
+			f.decode(beside(f.Paths[file], FromText(name)))
 		}
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/pgquorum/pgquorum/internal/textfile"
 )
 
 // Role says what a file is to the database.
@@ -55,8 +57,19 @@ type Change struct {
 	valueIn func(text string) string
 }
 
-// Carry gives the copy onto the database's part of the copy from.
+func (c Change) valueOf(files Copy) string { return c.valueIn(textfile.Decode(files[c.File.Path])) }
+
+func (c Copy) decoded() Copy {
+	texts := Copy{}
+	for path, content := range c {
+		texts[path] = textfile.Decode(content)
+	}
+	return texts
+}
+
+// Carry gives the copy onto the database's part of the copy from. Its files keep their encoding.
 func (p Project) Carry(from, onto Copy) (Result, error) {
+	from = from.decoded()
 	needed, err := p.findPart(from)
 	if err != nil {
 		return Result{}, err
@@ -72,9 +85,11 @@ func (p Project) Carry(from, onto Copy) (Result, error) {
 		if file.Role == Compose {
 			carry = result.carryEntries
 		}
-		if result.Files[file.Path], err = carry(file, needed, source, target); err != nil {
+		edited, err := carry(file, needed, source, textfile.Decode(target))
+		if err != nil {
 			return Result{}, fmt.Errorf("%s: %w", file.Path, err)
 		}
+		result.Files[file.Path] = textfile.EncodeLike(target, edited)
 	}
 	return result, nil
 }
@@ -82,8 +97,8 @@ func (p Project) Carry(from, onto Copy) (Result, error) {
 // Replaces returns the changes that replace a value of the copy onto that none of the known copies has. Somebody has edited those.
 func (r Result) Replaces(onto Copy, known []Copy) (edits []Change) {
 	for _, c := range r.Changes {
-		replaced := c.valueIn(onto[c.File.Path])
-		isKnown := slices.ContainsFunc(known, func(earlier Copy) bool { return c.valueIn(earlier[c.File.Path]) == replaced })
+		replaced := c.valueOf(onto)
+		isKnown := slices.ContainsFunc(known, func(earlier Copy) bool { return c.valueOf(earlier) == replaced })
 		if !isKnown {
 			edits = append(edits, c)
 		}

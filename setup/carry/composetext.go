@@ -18,8 +18,6 @@ import (
 	"go.yaml.in/yaml/v4"
 )
 
-const byteOrderMark = "\ufeff"
-
 // composeText is a parsed compose file.
 type composeText struct {
 	text  string
@@ -78,7 +76,7 @@ func walk(n *yaml.Node, visit func(*yaml.Node)) {
 
 func parseCompose(text string) (composeText, error) {
 	parsed := composeText{text: text}
-	for stream := yaml.NewDecoder(strings.NewReader(strings.TrimPrefix(text, byteOrderMark))); ; {
+	for stream := yaml.NewDecoder(strings.NewReader(text)); ; {
 		var document yaml.Node
 		err := stream.Decode(&document)
 		if errors.Is(err, io.EOF) {
@@ -288,7 +286,7 @@ func (t composeText) extent(e entry) (first, end int) {
 
 // lines all end with a line break.
 func (t composeText) lines() []string {
-	return slices.Collect(strings.Lines(terminated(strings.TrimPrefix(t.text, byteOrderMark))))
+	return slices.Collect(strings.Lines(terminated(t.text)))
 }
 
 func terminated(text string) string {
@@ -299,11 +297,7 @@ func terminated(text string) string {
 }
 
 func (t composeText) replace(first, end int, lines []string) string {
-	text := strings.Join(slices.Replace(t.lines(), first, end, lines...), "")
-	if strings.HasPrefix(t.text, byteOrderMark) {
-		return byteOrderMark + text
-	}
-	return text
+	return strings.Join(slices.Replace(t.lines(), first, end, lines...), "")
 }
 
 // indented moves lines to the right, or to the left for a negative number.

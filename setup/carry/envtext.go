@@ -24,7 +24,7 @@ type statement struct {
 }
 
 var (
-	statementPattern = regexp.MustCompile(`(?m)^\x{feff}?([ \t]*(?:export[ \t]+)?([\pL\pN_.\[\]-]+)[ \t]*` +
+	statementPattern = regexp.MustCompile(`(?m)^([ \t]*(?:export[ \t]+)?([\pL\pN_.\[\]-]+)[ \t]*` +
 		`([=:][ \t]*(?:"(?:\\(?s:.)|[^"\\])*"|'(?:\\(?s:.)|[^'\\])*')|.*).*\n?)`)
 	// plainValueComment does not match after a quote, since a quoted value may have a # of its own.
 	plainValueComment = regexp.MustCompile(`^([=:][ \t]*(?:[^"' \t].*?)??) #.*`)
@@ -74,11 +74,7 @@ func (t envText) with(from envText, name string) envText {
 	for _, s := range slices.Backward(t.named(name)) {
 		text, at = text[:s.start]+text[s.end:], s.start
 	}
-	before := text[:at]
-	if before != byteOrderMark {
-		before = terminated(before)
-	}
-	return parseEnv(before + lines.String() + text[at:])
+	return parseEnv(terminated(text[:at]) + lines.String() + text[at:])
 }
 
 // offsetFor returns where a new variable goes. A value can refer only to earlier lines, so that is before those which follow it in

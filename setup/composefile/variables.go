@@ -11,6 +11,8 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/dotenv"
 	"github.com/compose-spec/compose-go/v2/template"
+
+	"github.com/pgquorum/pgquorum/internal/textfile"
 )
 
 // Compose replaces ${NAME} from the user's shell and from .env. `pgquorum init` runs in a container, and may not see
@@ -28,6 +30,14 @@ func Recording(read ReadFile, names *[]string) ReadFile {
 			*names = append(*names, name)
 		}
 		return text, err
+	}
+}
+
+// Decoding returns a ReadFile that gives the text of a file, however an editor has saved it.
+func Decoding(read ReadFile) ReadFile {
+	return func(name string) ([]byte, error) {
+		content, err := read(name)
+		return []byte(textfile.Decode(content)), err
 	}
 }
 
@@ -66,7 +76,7 @@ func ReadVariables(read ReadFile, shell Variables) (Variables, error) {
 
 // ReadEnvFile reads a file of NAME=VALUE lines, which may refer to these variables.
 func (v Variables) ReadEnvFile(read ReadFile, name string) (Variables, error) {
-	text, err := read(name)
+	text, err := Decoding(read)(name)
 	if err != nil {
 		return nil, err
 	}

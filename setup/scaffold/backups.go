@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/internal/textfile"
 )
 
 const backupMount = "/backup"
@@ -68,7 +69,7 @@ func backupDirectory(typed string, oneHost bool) (string, error) {
 	return "", errors.New("all machines must write to one directory: give the absolute path of a network share, or s3://BUCKET/PREFIX")
 }
 
-func unquote(text string) string { return strings.Trim(text, "\ufeff \t\r\n\"'") }
+func unquote(text string) string { return strings.Trim(textfile.Decode(text), " \t\r\n\"'") }
 
 func envLine(name, value string) string {
 	if strings.ContainsAny(value, " \t#$\"") {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster/command"
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/internal/textfile"
 	"github.com/pgquorum/pgquorum/setup/composefile"
 	"github.com/pgquorum/pgquorum/setup/swap"
 )
@@ -129,7 +130,7 @@ func (s *swapper) apply(c changes) error {
 		}
 	}
 	inForce, _ := s.root.ReadFile(s.target.Override) // it may not exist until the deploy script has run
-	return removeOldPrograms(s.root, s.target.Dir, c.programFile+"\n"+string(inForce))
+	return removeOldPrograms(s.root, s.target.Dir, c.programFile+"\n"+textfile.Decode(inForce))
 }
 
 func (s *swapper) path(name string) string { return path.Join(s.target.Dir, name) }
@@ -224,7 +225,7 @@ func (s *swapper) find(args command.Args, shell composefile.Variables) (err erro
 func (s *swapper) readOptions() error {
 	text, err := s.view.read(s.path(optionsFile))
 	if err == nil {
-		err = json.Unmarshal(text, &s.options)
+		err = json.Unmarshal([]byte(textfile.Decode(text)), &s.options)
 	}
 	if err != nil && (s.target.Swapped || !errors.Is(err, fs.ErrNotExist)) {
 		return fmt.Errorf("%s: %w: restore it, or delete it and %s, and run init with all its earlier options", s.path(optionsFile), err, s.target.Override)

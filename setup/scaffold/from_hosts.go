@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster/command"
+	"github.com/pgquorum/pgquorum/internal/textfile"
 	"github.com/pgquorum/pgquorum/setup/swap"
 )
 
@@ -106,5 +107,5 @@ func (s *swapper) needlessStaged(plan swap.Plan) (names []string) {
 // buildsUntilDeployed reports whether an override that stays in force for now builds an image, as that of 0.3.0 does.
 func (s *swapper) buildsUntilDeployed(plan swap.Plan) bool {
 	inForce, _ := s.root.ReadFile(s.target.Override) // a missing one builds nothing
-	return plan.Manifest != "" && strings.Contains(string(inForce), "build: !override")
+	return plan.Manifest != "" && strings.Contains(textfile.Decode(inForce), "build: !override")
 }

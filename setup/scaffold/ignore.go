@@ -19,6 +19,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/internal/textfile"
 	"github.com/pgquorum/pgquorum/setup/swap"
 )
 
@@ -98,7 +99,8 @@ func (e exclusions) additions() (files []file, err error) {
 // lacking returns what has to follow the text of an ignore file, so that it excludes the patterns.
 func lacking(text string, patterns []string) string {
 	var inForce []string
-	for line := range strings.Lines(strings.TrimPrefix(text, "\ufeff")) {
+	// Git and Docker read no UTF-16. So such lines exclude nothing, and ours follow them in UTF-8.
+	for line := range strings.Lines(strings.TrimPrefix(text, textfile.Mark)) {
 		line = strings.TrimSpace(line)
 		inForce = append(inForce, "/"+strings.Trim(line, "/"))
 		if strings.HasPrefix(line, "!") { // it may bring back what any earlier line excludes

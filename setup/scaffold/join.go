@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/command"
+	"github.com/pgquorum/pgquorum/internal/textfile"
 )
 
 // notInherited are the variables that describe one machine, or how its data began.
@@ -149,7 +150,7 @@ func readMachine(dir fs.FS) (m machine, err error) {
 
 func readText(dir fs.FS, name string) (string, error) {
 	text, err := fs.ReadFile(dir, name)
-	return strings.ReplaceAll(strings.TrimPrefix(string(text), "\ufeff"), "\r\n", "\n"), err
+	return strings.ReplaceAll(textfile.Decode(text), "\r\n", "\n"), err
 }
 
 // hostsIn reads the hosts of a compose file. One that DNS resolves may have no address.

@@ -105,7 +105,7 @@ func signed(service, text string) string {
 // writtenFor returns the service for which init has written a file, or "". Changed white space is no edit.
 func (f fileSet) writtenFor(name string) (service string, edited bool) {
 	content, _ := f.read(name) // a file that cannot be read has no signature
-	text := strings.TrimPrefix(string(content), "\ufeff")
+	text := string(content)
 	for line := range strings.Lines(text) {
 		var sum string
 		if n, _ := fmt.Sscanf(line, signature, &service, &sum); n == 2 {

@@ -95,7 +95,7 @@ func imageOf(s *composefile.Service, read composefile.ReadFile) image {
 
 // parseDockerfile describes a stage, by default the last.
 func parseDockerfile(text, target string) image {
-	text = regexp.MustCompile(`(?m)^\s*#.*\n|\\[ \t\r]*\n`).ReplaceAllString(strings.TrimPrefix(text, "\ufeff"), "")
+	text = regexp.MustCompile(`(?m)^\s*#.*\n|\\[ \t\r]*\n`).ReplaceAllString(text, "")
 	stages, stage := map[string]image{}, ""
 	for line := range strings.Lines(text) {
 		words := slices.DeleteFunc(strings.Fields(line), func(word string) bool { return strings.HasPrefix(word, "--platform") })

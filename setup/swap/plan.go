@@ -89,6 +89,7 @@ type Plan struct {
 
 // Find reads a project, and refuses it if its Postgres service cannot be swapped. The service's name may be empty.
 func Find(read composefile.ReadFile, shell composefile.Variables, from []string, service string) (t Target, err error) {
+	read = composefile.Decoding(read)
 	readSource := func(name string) ([]byte, error) {
 		text, err := read(name)
 		if err == nil {

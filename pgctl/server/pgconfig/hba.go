@@ -19,6 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
 	"github.com/pgquorum/pgquorum/internal/fsinfo"
+	"github.com/pgquorum/pgquorum/internal/textfile"
 	"github.com/pgquorum/pgquorum/pgctl/server/gate"
 	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
@@ -52,7 +53,7 @@ func (m *Manager) hbaText(closed bool, from []string, user func() map[string]str
 // tell from the answer whether the gate is open, and which version of the user's rules the postmaster has loaded.
 func (m *Manager) renderHBA(closed bool, from []string, r ruleVersion) []byte {
 	old := m.oldAccess()
-	user, _ := old.userRules(strings.TrimPrefix(r.given, confsync.BOM), r.inForce)
+	user, _ := old.userRules(textfile.Decode(r.given), r.inForce)
 	params := conf.HBAParams{
 		ReplUser: m.ReplUser, ReplTLS: m.ReplTLS, LocalPassword: m.OSUser == "", From: from, Borrowed: m.BorrowedRole(),
 		Closed: closed, Probe: gate.VersionLine(r.inForce) + gate.ProbeLine + clientauth.ProbeRule + old.rejections(), User: user, UserFile: r.path, HostNetwork: hostNetwork(),
@@ -77,7 +78,7 @@ func (m *Manager) renderRules(r ruleVersion) []byte {
 	if r.file == cluster.FileHBA {
 		return m.renderHBA(false, m.gate.snapshot().admitted, r)
 	}
-	header, rest, _ := strings.Cut(conf.IdentBorrowing(m.OSUser, m.BorrowedRole(), strings.TrimPrefix(r.given, confsync.BOM), r.path), "\n")
+	header, rest, _ := strings.Cut(conf.IdentBorrowing(m.OSUser, m.BorrowedRole(), textfile.Decode(r.given), r.path), "\n")
 	return []byte(confsync.SealRules(fmt.Sprintf("%s\n# Version %08x\n%s", header, crc32.ChecksumIEEE([]byte(r.inForce)), rest), r.path))
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/poll"
+	"github.com/pgquorum/pgquorum/internal/textfile"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
 	"github.com/pgquorum/pgquorum/pgformat/confsync"
 	"github.com/pgquorum/pgquorum/pgformat/guc"
@@ -224,7 +225,7 @@ func (m *Manager) updateConfigStatus() {
 		// OwnIncludes means that included files are not replicated yet. given is the text without them, and inForce
 		// with.
 		if files.OwnIncludes { // as the older nodes report it
-			text = strings.TrimPrefix(rules.given, confsync.BOM)
+			text = textfile.Decode(rules.given)
 		}
 		if shown := cluster.ShownFile(confsync.ToText(text)); shown != cluster.ShownFile(r.Base[file.Key("")]) {
 			s.Own[string(file)] = shown
