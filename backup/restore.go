@@ -56,13 +56,7 @@ func (p *RestorePlan) Extract(ctx context.Context, dir string, mapTablespace Tab
 		roots[a.Path] = at
 		fmt.Fprintf(&spaces, "%d %s\n", oid, strings.NewReplacer(`\`, `\\`, "\n", "\\\n", "\r", "\\\r").Replace(at))
 	}
-	buffer := make([]byte, 256<<10)
-	err := p.Line.walkBaseBackup(ctx, p.Base, progress, func(a Archive, h *tar.Header, body io.Reader) error {
-		if a.Path == "" && slices.Contains(notRestored, filepath.Clean(h.Name)) {
-			return nil
-		}
-		return extractEntry(roots[a.Path], h, body, buffer)
-	})
+	err := p.extractArchives(ctx, roots, progress)
 	if err == nil && spaces.Len() > 0 {
 		err = os.WriteFile(filepath.Join(dir, "tablespace_map"), []byte(spaces.String()), 0o600)
 	}
@@ -75,24 +69,42 @@ func (p *RestorePlan) Extract(ctx context.Context, dir string, mapTablespace Tab
 	return err
 }
 
-// extractEntry extracts one tar entry, which must stay inside root.
-func extractEntry(root string, h *tar.Header, body io.Reader, buffer []byte) error {
-	if !filepath.IsLocal(h.Name) {
-		return fmt.Errorf("%s is outside the data directory", h.Name)
-	}
-	path := filepath.Join(root, h.Name)
-	switch {
-	case body != nil:
-		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+// extractArchives writes each archive into the directory that dirs has for its original location.
+func (p *RestorePlan) extractArchives(ctx context.Context, dirs map[string]string, progress func(bytes int64)) error {
+	roots := map[string]*os.Root{}
+	for location, at := range dirs {
+		if err := os.MkdirAll(at, 0o700); err != nil {
 			return err
 		}
-		f, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, os.FileMode(h.Mode).Perm())
+		root, err := os.OpenRoot(at)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = root.Close() }()
+		roots[location] = root
+	}
+	buffer := make([]byte, 256<<10)
+	return p.Line.walkBaseBackup(ctx, p.Base, progress, func(a Archive, h *tar.Header, body io.Reader) error {
+		if a.Path == "" && slices.Contains(notRestored, filepath.Clean(h.Name)) {
+			return nil
+		}
+		return extractEntry(roots[a.Path], h, body, buffer)
+	})
+}
+
+func extractEntry(root *os.Root, h *tar.Header, body io.Reader, buffer []byte) error {
+	switch {
+	case body != nil:
+		if err := root.MkdirAll(filepath.Dir(h.Name), 0o700); err != nil {
+			return err
+		}
+		f, err := root.OpenFile(h.Name, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, os.FileMode(h.Mode).Perm())
 		if err != nil {
 			return err
 		}
 		return errors.Join(copyWithWriteback(f, body, buffer), f.Close())
 	case h.Typeflag == tar.TypeDir:
-		return os.MkdirAll(path, 0o700)
+		return root.MkdirAll(h.Name, 0o700)
 	}
 	return nil // a tablespace link: Postgres creates it from tablespace_map
 }

@@ -241,7 +241,7 @@ func (p *Postgres) ReceiveUpgrade(ctx context.Context, r io.Reader) (cluster.Upg
 	defer p.lifecycleMu.Unlock()
 	err := p.DropAlternateDataDir()
 	if err == nil {
-		err = major.UnpackCounting(r, p.opt.DataDir, p.upgradeDir(), upgradeSteps(ctx).Begin("receiving the upgraded data"))
+		err = major.Unpack(r, p.opt.DataDir, p.upgradeDir(), upgradeSteps(ctx).Begin("receiving the upgraded data"))
 	}
 	if err != nil {
 		return cluster.Upgraded{}, errors.Join(err, p.dir.Destroy(p.upgradeDir()))

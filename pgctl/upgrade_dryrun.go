@@ -170,11 +170,12 @@ func (s *catalogExtractor) Progress(bytes int64)              { s.count(bytes, s
 func (s *catalogExtractor) Manifest() (io.WriteCloser, error) { return discardWriter{}, nil }
 
 func (s *catalogExtractor) Archive(a basebackup.Archive) (io.WriteCloser, error) {
-	top := ""
+	top, location := "", s.dir
 	if a.Path != "" { // the copy has its tablespaces inside
 		oid := strings.TrimSuffix(a.Name, ".tar")
 		top = filepath.Join("pg_tblspc", oid)
-		location, link := filepath.Join(s.dir, "pgquorum_tablespaces", oid), filepath.Join(s.dir, top)
+		location = filepath.Join(s.dir, "pgquorum_tablespaces", oid)
+		link := filepath.Join(s.dir, top)
 		if err := errors.Join(os.MkdirAll(location, 0o700), os.MkdirAll(filepath.Dir(link), 0o700), os.Symlink(location, link)); err != nil {
 			return nil, err
 		}
@@ -182,7 +183,7 @@ func (s *catalogExtractor) Archive(a basebackup.Archive) (io.WriteCloser, error)
 	r, w := io.Pipe()
 	ended := make(chan error, 1)
 	go func() {
-		err := s.unpack(tar.NewReader(r), top)
+		err := s.unpack(tar.NewReader(r), location, top)
 		if err == nil {
 			_, err = io.Copy(io.Discard, r) // what follows the last entry
 		}
@@ -192,7 +193,13 @@ func (s *catalogExtractor) Archive(a basebackup.Archive) (io.WriteCloser, error)
 	return extractingWriter{w, ended}, nil
 }
 
-func (s *catalogExtractor) unpack(t *tar.Reader, top string) error {
+// unpack writes an archive into location, which the data directory reaches by the relative path top.
+func (s *catalogExtractor) unpack(t *tar.Reader, location, top string) error {
+	root, err := os.OpenRoot(location)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = root.Close() }()
 	for {
 		h, err := t.Next()
 		if errors.Is(err, io.EOF) {
@@ -201,15 +208,12 @@ func (s *catalogExtractor) unpack(t *tar.Reader, top string) error {
 		if err != nil {
 			return err
 		}
-		h.Name = filepath.Join(top, h.Name)
-		path := filepath.Join(s.dir, h.Name)
+		inData := filepath.Join(top, h.Name)
 		switch {
-		case !filepath.IsLocal(h.Name):
-			return fmt.Errorf("%s is outside the directory", h.Name)
 		case h.Typeflag == tar.TypeDir:
-			err = os.MkdirAll(path, 0o700)
-		case h.Typeflag == tar.TypeReg && h.Name != "standby.signal" && h.Name != "tablespace_map":
-			err = s.write(t, h, path)
+			err = root.MkdirAll(h.Name, 0o700)
+		case h.Typeflag == tar.TypeReg && inData != "standby.signal" && inData != "tablespace_map":
+			err = s.write(root, t, h, inData)
 		}
 		if err != nil {
 			return err
@@ -217,16 +221,16 @@ func (s *catalogExtractor) unpack(t *tar.Reader, top string) error {
 	}
 }
 
-func (s *catalogExtractor) write(t io.Reader, h *tar.Header, path string) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+func (s *catalogExtractor) write(root *os.Root, t io.Reader, h *tar.Header, inData string) error {
+	if err := root.MkdirAll(filepath.Dir(h.Name), 0o700); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	f, err := root.OpenFile(h.Name, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
-	isInDatabase := strings.HasPrefix(h.Name, "base/") || strings.HasPrefix(h.Name, "pg_tblspc/")
-	staysEmpty := isInDatabase && h.Size > largeTable && !s.copyWhole[relationPath(h.Name)]
+	isInDatabase := strings.HasPrefix(inData, "base/") || strings.HasPrefix(inData, "pg_tblspc/")
+	staysEmpty := isInDatabase && h.Size > largeTable && !s.copyWhole[relationPath(inData)]
 	if staysEmpty {
 		// A sparse file takes no space. In a shorter file, replay would write all blocks before the one that it needs.
 		err = f.Truncate(h.Size)

@@ -4,6 +4,7 @@ package pgctl
 
 import (
 	"archive/tar"
+	"bytes"
 	"errors"
 	"io"
 	"log/slog"
@@ -161,11 +162,36 @@ func TestUpgradeAfterAKill(t *testing.T) {
 	}
 }
 
+func archiveOf(t *testing.T, name string, size int64) *tar.Reader {
+	var b bytes.Buffer
+	w := tar.NewWriter(&b)
+	err := w.WriteHeader(&tar.Header{Name: name, Size: size})
+	_, errBody := w.Write(bytes.Repeat([]byte("x"), int(size)))
+	if err := errors.Join(err, errBody, w.Close()); err != nil {
+		t.Fatal(err)
+	}
+	return tar.NewReader(&b)
+}
+
+func TestCatalogExtractorStaysInside(t *testing.T) {
+	above := t.TempDir()
+	dir, outside := filepath.Join(above, "copy"), filepath.Join(above, "outside")
+	if err := errors.Join(os.Mkdir(dir, 0o700), os.Symlink(above, filepath.Join(dir, "link"))); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"../outside", outside, "link/outside"} {
+		if err := (&catalogExtractor{}).unpack(archiveOf(t, name, 1), dir, ""); err == nil || fsinfo.HasEntry(outside) {
+			t.Fatalf("%s was extracted: %v", name, err)
+		}
+	}
+}
+
 // TestCatalogExtractorLeavesHoles: a large table has its length in the copy, and takes no disk space.
 func TestCatalogExtractorLeavesHoles(t *testing.T) {
 	const size = 8 * largeTable
-	path := filepath.Join(t.TempDir(), "16385")
-	if err := (&catalogExtractor{}).write(strings.NewReader(strings.Repeat("x", size)), &tar.Header{Name: "base/5/16385", Size: size}, path); err != nil {
+	dir := t.TempDir()
+	path := filepath.Join(dir, "base/5/16385")
+	if err := (&catalogExtractor{}).unpack(archiveOf(t, "base/5/16385", size), dir, ""); err != nil {
 		t.Fatal(err)
 	}
 	var got syscall.Stat_t

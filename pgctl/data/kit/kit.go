@@ -133,9 +133,20 @@ func linkMissingLibraries(root string, libraries []string) error {
 	return nil
 }
 
+func fillDir(dir string, fill func(root *os.Root) error) error {
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return err
+	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(fill(root), root.Close())
+}
+
 // writeKit creates a kit: fill writes its files below a temporary root. The complete kit is renamed into place, and
 // replaces the others of its major version. *name is read after fill returns.
-func writeKit(ctx context.Context, state string, major int, name *string, fill func(root string) error) error {
+func writeKit(ctx context.Context, state string, major int, name *string, fill func(root *os.Root) error) error {
 	kits := filepath.Join(state, Dir)
 	if err := durable.Mkdir(kits, 0o700); err != nil {
 		return err
@@ -152,7 +163,7 @@ func writeKit(ctx context.Context, state string, major int, name *string, fill f
 	defer func() { _ = os.RemoveAll(root) }()
 	err = os.RemoveAll(root)
 	if err == nil {
-		err = fill(root)
+		err = fillDir(root, fill)
 	}
 	if err == nil {
 		err = syncTree(ctx, root)

@@ -117,7 +117,8 @@ func alpineImage(t *testing.T) (i Image, root string) {
 		"local/bin/postgres", "local/bin/pg_dump", "local/lib/postgresql/plpgsql.so", "local/lib/postgresql/uuid-ossp.so", "local/share/postgresql/postgres.bki",
 		"lib/libicudata.so.74", "lib/libzstd.so.1", "lib/libuuid.so.1", "share/icu/74.2/icudt74l.dat",
 	} {
-		if err := createFile(filepath.Join(root, name), strings.NewReader(filepath.Base(name))); err != nil {
+		path := filepath.Join(root, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(filepath.Base(name)), 0o700)); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -51,7 +51,7 @@ func Receive(ctx context.Context, state string, major int, from io.Reader) error
 	if columns, err := r.Peek(2); err != nil || columns[0] == 0xff { // the trailer: no rows
 		return errors.Join(err, ErrNone)
 	}
-	err := writeKit(ctx, state, major, &name, func(root string) error {
+	err := writeKit(ctx, state, major, &name, func(root *os.Root) error {
 		for ctx.Err() == nil {
 			var columns int16
 			if err := binary.Read(r, binary.BigEndian, &columns); err != nil || columns < 0 {
@@ -61,15 +61,14 @@ func Receive(ctx context.Context, state string, major int, from io.Reader) error
 			if err != nil {
 				return err
 			}
-			// The first directory is the kit's name. The path comes from another node, and must not lead out of the
-			// kit.
+			// The first directory is the kit's name. It comes from another node, and the kit is renamed to it.
 			below := strings.TrimPrefix(string(path), Link+"/"+strconv.Itoa(major)+"/")
 			of, file, _ := strings.Cut(below, "/")
-			if !filepath.IsLocal(of) || !filepath.IsLocal(file) {
+			if !filepath.IsLocal(of) {
 				return fmt.Errorf("it has a file %q", path)
 			}
 			name = of
-			if err := createFile(filepath.Join(root, file), copyField(r)); err != nil {
+			if err := createFile(root, file, copyField(r)); err != nil {
 				return err
 			}
 		}

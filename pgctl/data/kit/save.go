@@ -75,7 +75,7 @@ func Save(ctx context.Context, state string, i Image) (saved bool, err error) {
 	}
 	libraries, err := i.libraries(ctx, files)
 	if err == nil {
-		err = writeKit(ctx, state, i.major, &name, func(root string) error { return i.copy(ctx, root, files, libraries) })
+		err = writeKit(ctx, state, i.major, &name, func(root *os.Root) error { return i.copy(ctx, root, files, libraries) })
 	}
 	if err != nil {
 		return false, fmt.Errorf("save postgres %d for newer images: %w", i.major, err)
@@ -189,7 +189,7 @@ func (i Image) libraries(ctx context.Context, files []file) ([]string, error) {
 	return slices.Compact(found), nil
 }
 
-func (i Image) copy(ctx context.Context, root string, files []file, libraries []string) error {
+func (i Image) copy(ctx context.Context, root *os.Root, files []file, libraries []string) error {
 	for _, path := range libraries {
 		info, err := os.Stat(path)
 		if err != nil {
@@ -201,7 +201,7 @@ func (i Image) copy(ctx context.Context, root string, files []file, libraries []
 	for _, f := range files {
 		size += f.size
 	}
-	volume, err := fsinfo.SpaceAt(filepath.Dir(root))
+	volume, err := fsinfo.SpaceAt(root.Name())
 	if err != nil {
 		return fmt.Errorf("read the free space: %w", err)
 	}
@@ -209,7 +209,7 @@ func (i Image) copy(ctx context.Context, root string, files []file, libraries []
 		return fmt.Errorf("its %s are copied only where %s are free, and the volume has %s", bytesize.Format(size), bytesize.Format(freeSpaceFactor*size), bytesize.Format(volume.Free))
 	}
 	for _, f := range files {
-		if err := errors.Join(ctx.Err(), copyFile(f.path, filepath.Join(root, f.path))); err != nil {
+		if err := errors.Join(ctx.Err(), copyFile(root, f.path)); err != nil {
 			return err
 		}
 	}
@@ -217,24 +217,25 @@ func (i Image) copy(ctx context.Context, root string, files []file, libraries []
 	if err != nil {
 		return err
 	}
-	return durable.WriteFile(filepath.Join(root, manifestFile), text)
+	return durable.WriteFile(filepath.Join(root.Name(), manifestFile), text)
 }
 
-func copyFile(from, to string) error {
-	in, err := os.Open(from)
+// copyFile copies a file of the image to the same path below root.
+func copyFile(root *os.Root, path string) error {
+	in, err := os.Open(path)
 	if err != nil {
 		return err
 	}
 	defer in.Close()
-	return createFile(to, in)
+	return createFile(root, filepath.Join(".", path), in)
 }
 
 // createFile writes a file of a kit. All are executable, because some loaders require that of libraries.
-func createFile(path string, from io.Reader) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+func createFile(root *os.Root, path string, from io.Reader) error {
+	if err := root.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	out, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o700)
+	out, err := root.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o700)
 	if err != nil {
 		return err
 	}

@@ -11,9 +11,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/internal/progress"
 	"github.com/pgquorum/pgquorum/pgctl/data/tablespace"
@@ -126,13 +129,8 @@ func packEntry(t *tar.Writer, h *tar.Header, path string) error {
 }
 
 // Unpack rebuilds another node's upgraded data directory from its stream and this node's old directory. That must be
-// stopped, with a restartpoint at the same shutdown checkpoint.
-func Unpack(r io.Reader, old, dir string) error {
-	return UnpackCounting(r, old, dir, func(int64, int64) {})
-}
-
-// UnpackCounting is Unpack that reports the bytes received, and their total or zero.
-func UnpackCounting(r io.Reader, old, dir string, count func(done, total int64)) error {
+// stopped, with a restartpoint at the same shutdown checkpoint. count gets the bytes received, and their total or zero.
+func Unpack(r io.Reader, old, dir string, count func(done, total int64)) error {
 	if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o700)); err != nil {
 		return err
 	}
@@ -174,9 +172,6 @@ func unpackEntries(t *tar.Reader, old, dir string) error {
 		if err != nil {
 			return fmt.Errorf("receive the upgraded data: %w", err)
 		}
-		if !filepath.IsLocal(h.Name) || (h.Typeflag == tar.TypeLink && !filepath.IsLocal(h.Linkname)) {
-			return fmt.Errorf("receive the upgraded data: %s is outside the directory", h.Name)
-		}
 		if main, ok := strings.CutSuffix(h.Name, "_init"); ok {
 			unlogged[main] = true
 		}
@@ -185,7 +180,7 @@ func unpackEntries(t *tar.Reader, old, dir string) error {
 			missing, err = append(missing, h.Name), nil
 		}
 		if err != nil {
-			return err
+			return fmt.Errorf("receive the upgraded data: %w", err)
 		}
 	}
 	// A standby has no content for unlogged tables, and recreates free space and visibility maps on demand.
@@ -201,18 +196,22 @@ func unpackEntries(t *tar.Reader, old, dir string) error {
 }
 
 func unpackEntry(t *tar.Reader, h *tar.Header, old, dir string) error {
-	path := filepath.Join(dir, h.Name)
+	root, name, err := rootOf(dir, h.Name)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = root.Close() }()
 	switch h.Typeflag {
 	case tar.TypeDir:
-		return os.MkdirAll(path, 0o700)
+		return root.MkdirAll(name, 0o700)
 	case tar.TypeLink:
-		return os.Link(filepath.Join(old, h.Linkname), path)
+		return linkOldFile(old, h.Linkname, root, name)
 	case tar.TypeSymlink: // each node has its own location for a tablespace
 		if location, err := os.Readlink(filepath.Join(old, h.Name)); err == nil && filepath.Dir(h.Name) == "pg_tblspc" {
-			return os.Symlink(location, path)
+			return root.Symlink(location, name)
 		}
 	case tar.TypeReg:
-		f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, h.FileInfo().Mode().Perm())
+		f, err := root.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, h.FileInfo().Mode().Perm())
 		if err != nil {
 			return err
 		}
@@ -220,4 +219,39 @@ func unpackEntry(t *tar.Reader, h *tar.Header, old, dir string) error {
 		return errors.Join(err, f.Close())
 	}
 	return fmt.Errorf("%s is neither a file, a directory nor a tablespace of this node", h.Name)
+}
+
+var inTablespace = regexp.MustCompile(`^(pg_tblspc/\d+)/(.+)$`)
+
+// rootOf opens the data directory, or the tablespace that holds a path of it, and returns the name below that. The
+// link of a tablespace is the only one that may lead out.
+func rootOf(dir, path string) (root *os.Root, name string, err error) {
+	if m := inTablespace.FindStringSubmatch(path); m != nil {
+		dir, path = filepath.Join(dir, m[1]), m[2]
+	}
+	root, err = os.OpenRoot(dir)
+	return root, path, err
+}
+
+// linkOldFile links between two open directories, because Root.Link works only within one root.
+func linkOldFile(old, oldPath string, root *os.Root, name string) error {
+	oldRoot, oldName, err := rootOf(old, oldPath)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = oldRoot.Close() }()
+	from, err := oldRoot.Open(filepath.Dir(oldName))
+	if err != nil {
+		return err
+	}
+	defer from.Close()
+	to, err := root.Open(filepath.Dir(name))
+	if err != nil {
+		return err
+	}
+	defer to.Close()
+	if err := unix.Linkat(int(from.Fd()), filepath.Base(oldName), int(to.Fd()), filepath.Base(name), 0); err != nil {
+		return &os.LinkError{Op: "link", Old: filepath.Join(old, oldPath), New: filepath.Join(root.Name(), name), Err: err}
+	}
+	return nil
 }

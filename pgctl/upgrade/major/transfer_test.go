@@ -3,6 +3,7 @@
 package major
 
 import (
+	"archive/tar"
 	"bytes"
 	"encoding/binary"
 	"errors"
@@ -12,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
@@ -63,13 +65,13 @@ func TestUnpack(t *testing.T) {
 		}
 		return &b
 	}
-	if err := Unpack(pack("0/2000098"), mine, made); err == nil || !strings.Contains(err.Error(), "0/2000028") {
+	if err := Unpack(pack("0/2000098"), mine, made, func(_, _ int64) {}); err == nil || !strings.Contains(err.Error(), "0/2000028") {
 		t.Errorf("other old data: %v", err)
 	}
 	stream := pack("0/2000028")
 	var last [2]int64
 	want := int64(stream.Len()) - 6*512 // without the first entry, which has four blocks, and the two that end the stream
-	if err := UnpackCounting(stream, mine, made, func(done, total int64) { last = [2]int64{done, total} }); err != nil {
+	if err := Unpack(stream, mine, made, func(done, total int64) { last = [2]int64{done, total} }); err != nil {
 		t.Fatal(err)
 	}
 	if last != [2]int64{want, want} {
@@ -86,7 +88,44 @@ func TestUnpack(t *testing.T) {
 	if err := os.Remove(filepath.Join(mine, "base/5/16385")); err != nil {
 		t.Fatal(err)
 	}
-	if err := Unpack(pack("0/2000028"), mine, made); err == nil || !strings.Contains(err.Error(), "base/5/16385") {
+	if err := Unpack(pack("0/2000028"), mine, made, func(_, _ int64) {}); err == nil || !strings.Contains(err.Error(), "base/5/16385") {
 		t.Errorf("a table is missing: %v", err)
+	}
+}
+
+// TestUnpackStaysInside: entries may pass through the link of a tablespace, and lead nowhere else.
+func TestUnpackStaysInside(t *testing.T) {
+	above := t.TempDir()
+	old, made, space := filepath.Join(above, "old"), filepath.Join(above, "new"), filepath.Join(above, "space")
+	tree(t, above, "", "other", "old/base/1", "space/PG_17/1")
+	err := errors.Join(os.Mkdir(filepath.Join(old, "pg_tblspc"), 0o700), os.Symlink(space, filepath.Join(old, "pg_tblspc/7")),
+		os.Mkdir(made, 0o700), os.Symlink(above, filepath.Join(made, "link")), os.Symlink(above, filepath.Join(old, "link")))
+	if err != nil {
+		t.Fatal(err)
+	}
+	unpack := func(headers ...tar.Header) error {
+		var b bytes.Buffer
+		w := tar.NewWriter(&b)
+		for _, h := range headers {
+			if err := w.WriteHeader(&h); err != nil {
+				t.Fatal(err)
+			}
+		}
+		return unpackEntries(tar.NewReader(&b), old, made)
+	}
+	link := func(name, to string) tar.Header { return tar.Header{Typeflag: tar.TypeLink, Name: name, Linkname: to} }
+	err = unpack(tar.Header{Typeflag: tar.TypeDir, Name: "pg_tblspc"}, tar.Header{Typeflag: tar.TypeSymlink, Name: "pg_tblspc/7"},
+		tar.Header{Typeflag: tar.TypeDir, Name: "pg_tblspc/7/PG_18"}, link("pg_tblspc/7/PG_18/1", "pg_tblspc/7/PG_17/1"))
+	if got, _ := os.ReadFile(filepath.Join(space, "PG_18/1")); err != nil || string(got) != above+"space/PG_17/1" {
+		t.Fatalf("the tablespace has %q: %v", got, err)
+	}
+	outside := filepath.Join(above, "outside")
+	for _, h := range []tar.Header{
+		{Name: "../outside"}, {Name: outside}, {Name: "link/outside"}, {Name: "pg_tblspc/7/../outside"}, {Typeflag: tar.TypeDir, Name: "link/outside"},
+		link("../outside", "base/1"), link("link/outside", "base/1"), link("a", "../other"), link("b", "link/other"), link("c", "pg_tblspc/7/../other"),
+	} {
+		if err := unpack(h); err == nil || fsinfo.HasEntry(outside) {
+			t.Fatalf("%s (%s) was unpacked: %v", h.Name, h.Linkname, err)
+		}
 	}
 }
