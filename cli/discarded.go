@@ -18,7 +18,7 @@ import (
 // After a failover, the old primary may have WAL that the new one never got. It must give that up to rejoin, by
 // pg_rewind or a clone. Before it does, it saves that WAL and what it can read of the changed rows. `pgquorum
 // discarded` collects these records from all nodes, and says above all whether clients may have been told that the
-// transactions had committed (Acked). An epoch is the term of office of one primary.
+// transactions had committed (Acked).
 
 // discardedKept is how many sets of discarded transactions a node keeps: see pgctl/data/datadir.
 const discardedKept = 5

@@ -19,9 +19,7 @@ import (
 // table of the nodes, and notes on single nodes. Package verdict judges and words the first two, and this file lays
 // them out.
 //
-// The durability set (Durability.Set) is the primary with its synchronous standbys, of which K must acknowledge each
-// commit. An epoch is the term of office of one primary. In PhaseFollowing the cluster is a standby of another site,
-// and has its own table.
+// In PhaseFollowing the cluster is a standby of another site, and has its own table.
 
 // commandLine is a heading line whose text may have a command to copy, or "" without text.
 func commandLine(label, text string) string {

@@ -16,8 +16,8 @@ import (
 // PGQUORUM_COMMIT_TIMEOUT, it also does so while commits would wait for standbys for ever. If only its own disk is
 // short, it prefers to hand over to a node with more space. The first row of the table whose condition holds decides.
 //
-// Set is the durability set: the primary with its synchronous standbys. Room grades how short of space a disk is. It
-// rises from PressureNone through PressureSwitchover and PressureReadOnly to PressureCritical.
+// Set is the durability set. Room grades how short of space a disk is. It rises from PressureNone through
+// PressureSwitchover and PressureReadOnly to PressureCritical.
 
 // WritesView is the input of WritesTable: what a serving primary knows when it decides whether to become read-only
 // (PROTOCOL 3.6, 12.11).

@@ -165,7 +165,7 @@ func (p *Postgres) prepareStart(spec StartSpec) error {
 			return err
 		}
 	}
-	// A kit is a copy of an older image's binaries. This link lets other nodes read ours.
+	// This link lets other nodes read our kits.
 	if err := kit.Publish(p.opt.StateDir, p.opt.DataDir); err != nil {
 		p.opt.Log.Info("a new node with a newer image cannot fetch the binaries of this one", "reason", err.Error())
 	}

@@ -19,7 +19,7 @@ import (
 //     replaced. If another node has it, the command must be run there.
 //  2. This node becomes the primary by a switchover, so it has every acknowledged commit. It rebuilds the indexes that
 //     standbys lack.
-//  3. The members store the epoch, the term of this primary, in which the end of the cluster means a departure.
+//  3. The members store the epoch in which the end of the cluster means a departure.
 //  4. Demote, the last command that raft applies, is proposed for that epoch. No primary can follow it.
 //
 // If no primary serves, the operator can accept the loss of commits, and this node leaves alone.

@@ -29,8 +29,7 @@ import (
 // (PROTOCOL 6.2). A link is "held twice" if the watchdog process has a copy of its socket, which then closes only when
 // the whole container is killed.
 //
-// An incarnation is the random id of a node's volume, and a boot is one start of its PID 1. Hello.Reached tells
-// where the sender has last reached other nodes.
+// Hello.Reached tells where the sender has last reached other nodes.
 
 // Transport is all links of one node. Its methods are safe for concurrent use.
 type Transport struct {

@@ -15,9 +15,8 @@ import (
 	"strings"
 )
 
-// A "kit" is a copy of an older image's Postgres binaries on a node's volume, with which a newer image runs data that
-// is not upgraded yet. A node with an empty volume has none, and could not start what it clones. So it first reads the
-// kit of its source, through an SQL session of the replication role (PROTOCOL 20.2).
+// A node with an empty volume has no kit, and could not start what it clones. So it first reads the kit of its
+// source, through an SQL session of the replication role (PROTOCOL 20.2).
 
 // Link is the path at which other nodes read our kits. The replication role can read only inside the data directory,
 // and both pg_basebackup and pg_rewind exclude pg_stat_tmp.

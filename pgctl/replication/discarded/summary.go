@@ -17,8 +17,7 @@ import (
 )
 
 // When a node has WAL that the cluster went on without, a rewind or a clone discards the commits in it. A Summary tells
-// operators what those were. It is stored beside the saved WAL and rows, so that it outlives a restart. An epoch is the
-// reign of one primary.
+// operators what those were. It is stored beside the saved WAL and rows, so that it outlives a restart.
 
 // Fork is where a node's history diverges from the cluster's.
 type Fork struct {

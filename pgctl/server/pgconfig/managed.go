@@ -35,8 +35,8 @@ import (
 // are applied once they are in the file, but verified only once a new session has shown them. A primary admits no
 // client before that (PROTOCOL 5.7.e).
 //
-// The gate is the part of pg_hba.conf that keeps clients out during a promotion. Corrections override values of the
-// user's with which a cluster cannot work, and tuned values are defaults that fit the container's size.
+// Corrections override values of the user's with which a cluster cannot work, and tuned values are defaults that fit
+// the container's size.
 
 // Settings are the managed settings that change while the cluster runs.
 type Settings struct {

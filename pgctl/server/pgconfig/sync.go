@@ -37,7 +37,7 @@ import (
 //  4. Update the status. The agent, which is the node's state machine, sends it and the proposal to the cluster.
 //
 // In the record, Base is the cluster's configuration at that version, Seen the accepted values of the files, and
-// Refused the last edit that was taken back. Node is the incarnation, the id of the volume that wrote it: a record with
+// Refused the last edit that was taken back. Node is the incarnation that wrote it: a record with
 // another has come with a clone. m.fallback is the state of the return to the last good files (lastgood.go).
 
 // configSync keeps the user's configuration files in step with the cluster's configuration (PROTOCOL 21).

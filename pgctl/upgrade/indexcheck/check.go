@@ -30,7 +30,7 @@ import (
 //     does that for it.
 //  3. Once all are in order on the primary, it records its own versions and removes the marker.
 //
-// An epoch is the reign of one primary. Job.Epoch is zero on a standby, and so also tells the two roles apart.
+// Job.Epoch is zero on a standby, and so also tells the two roles apart.
 
 // Params is what Check needs.
 type Params struct {
