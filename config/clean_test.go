@@ -101,6 +101,18 @@ func TestCleanEveryVariable(t *testing.T) {
 	}
 }
 
+// TestBytesOfSecretsStay: a cluster's keys are derived from the cleaned value, also if that is no valid text.
+func TestBytesOfSecretsStay(t *testing.T) {
+	for content, want := range map[string]string{
+		"caf\xe9s": "caf\xe9s", "\ufeffcaf\xe9": "caf\xe9", "\ufeffcaf\xe9s": "caf\xe9s",
+		"\xff\xfea\x00b": "\xff\xfea\x00b", "\xff\xfe\x00\xd8a\x00": "\ufffda",
+	} {
+		if got := (variable{name: "PGQUORUM_SECRET", secret: true}).clean(content); got != want {
+			t.Errorf("%q becomes %q, want %q", content, got, want)
+		}
+	}
+}
+
 func TestOtherSpellings(t *testing.T) {
 	for _, c := range [][2]string{
 		{"PGQUORUM_MAX_LAG=1 gb", "PGQUORUM_MAX_LAG=1GB"},

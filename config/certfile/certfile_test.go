@@ -15,6 +15,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config/certs"
+	"github.com/pgquorum/pgquorum/internal/textfile"
 )
 
 func issue(t *testing.T, name string) (cert, key string) {
@@ -40,6 +41,7 @@ func TestLoad(t *testing.T) {
 	for _, c := range []struct{ name, cert, key, want string }{
 		{"one file", key + cert, key + cert, ""},
 		{"from Windows", windows(cert) + windows(other), windows(key), ""},
+		{"from PowerShell", textfile.EncodeLike("\xff\xfe", cert), textfile.EncodeLike("\xff\xfe", key), ""},
 		{"empty", "", key, "must begin with"},
 		{"swapped", key, cert, "switched"},
 		{"another key", cert, otherKey, "does not match"},

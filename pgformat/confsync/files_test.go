@@ -87,6 +87,25 @@ func TestMistakesStayAsComments(t *testing.T) {
 	}
 }
 
+// TestRepairDecodes: Postgres reads no byte order mark, but it does read Latin-1.
+func TestRepairDecodes(t *testing.T) {
+	const text = "# café\r\nwork_mem = 8MB\r\n"
+	for content, want := range map[string]string{
+		textfile.EncodeLike("\xff\xfe", text): text,
+		textfile.EncodeLike("\xfe\xff", text): text,
+		textfile.Mark + "# caf\xe9\n":         "# caf\xe9\n",
+		"# one\n" + textfile.Mark + "# two\n": "# one\n# two\n",
+	} {
+		f := filesOf(disk{"/data/postgresql.conf": content, "/data/pg_hba.conf": "include more\n", "/data/more": textfile.EncodeLike(content, text)})
+		if bad := f.Repair(nil); len(bad) > 0 || f.Changed["/data/postgresql.conf"] != want {
+			t.Errorf("%q becomes %q, with the invalid lines %+v", content, f.Changed, bad)
+		}
+		if included, _ := f.ReadFile("/data/more"); string(included) != text {
+			t.Errorf("the included rules are %q", included)
+		}
+	}
+}
+
 func TestEditedSettings(t *testing.T) {
 	plain := conf.Main(conf.MainParams{UserFile: "/data/postgresql.conf", ManagedFile: "/state/managed.conf"})
 	sealed := SealSettings(plain, "/data/postgresql.conf")

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/pgquorum/pgquorum/internal/textfile"
 )
 
 var shop = Project{
@@ -45,6 +47,11 @@ func TestComposeFiles(t *testing.T) {
 			"\ufeffname: b\r\nservices:\r\n  db: {image: new}\r\n",
 			"\ufeffname: a\r\nservices:\r\n  db: {image: old}\r\n  app: {}\r\n",
 			"\ufeffname: b\r\nservices:\r\n  db: {image: new}\r\n  app: {}\r\n",
+		},
+		"one copy in UTF-16": {
+			"services:\n  db: {image: new}\n",
+			textfile.EncodeLike("\xff\xfe", "# café\nservices:\n  db: {image: old}\n"),
+			textfile.EncodeLike("\xff\xfe", "# café\nservices:\n  db: {image: new}\n"),
 		},
 		"a new anchor, which uses another": {
 			"x-log: &log {driver: local}\nx-app: &app {image: 'app:1'}\nx-db: &db\n  logging: *log\nservices:\n  db:\n    <<: *db\n  app: *app\n",

@@ -17,6 +17,8 @@ import (
 	"github.com/compose-spec/compose-go/v2/cli"
 	"github.com/compose-spec/compose-go/v2/types"
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/pgquorum/pgquorum/internal/textfile"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the golden files")
@@ -98,6 +100,7 @@ func TestFilesAsPeopleSaveThem(t *testing.T) {
 		"CR LF":            strings.NewReplacer("\n", "\r\n").Replace,
 		"BOM":              func(s string) string { return "\ufeff" + s },
 		"BOM and CR LF":    func(s string) string { return "\ufeff" + strings.ReplaceAll(s, "\n", "\r\n") },
+		"UTF-16":           func(s string) string { return textfile.EncodeLike("\xff\xfe", strings.ReplaceAll(s, "\n", "\r\n")) },
 		"trailing spaces":  strings.NewReplacer("\n", "  \n").Replace,
 		"no final newline": strings.TrimSpace,
 		"an old heading":   strings.NewReplacer("# Shaped", "---\nversion: '3.8'\n# Shaped").Replace,
