@@ -85,6 +85,7 @@
 // Operators' requests and planned changes:
 //
 //	request.go             dispatches and forwards operators' requests  requestState
+//	change.go              which change has to wait for which
 //	pause.go               pause and resume                             pauseJob
 //	recover.go             one survivor founds a new cluster            recoverJob
 //	xactstatus.go          was a transaction committed?

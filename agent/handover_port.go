@@ -43,7 +43,7 @@ type portHost interface {
 	serves() bool
 	admitsClients() bool
 	leaderView() *cluster.LeaderView
-	remedyMustWait() bool
+	changeUnderWay(ignored change) change
 	cheapestSuccessor(kind handoverKind, fits func(*peer) bool) (cluster.Incarnation, losses)
 	lossesWithAnySuccessor(kind handoverKind) losses
 	slotsSurviveOn(standby *cluster.Status) bool
@@ -161,7 +161,7 @@ func (j *portJob) considerHandover() {
 
 	// If even the node itself cannot connect, the cause is not a firewall between the machines.
 	connectsToItself := slices.Contains(j.seen.Open, j.opt.Self)
-	isBusy := j.host.remedyMustWait() || j.tasks.foreground != nil
+	isBusy := j.host.changeUnderWay(noChange) != noChange || j.tasks.foreground != nil
 	if closedFor < closedPortLimit || !connectsToItself || !j.host.serves() || isBusy {
 		return
 	}

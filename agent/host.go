@@ -78,13 +78,3 @@ func (m *Machine) survivorData() survivorData {
 	n := &m.node
 	return survivorData{system: n.system, lineage: n.lineage, knowsEnd: n.knowsEnd(), primaryEnd: n.primaryEnd}
 }
-
-func (m *Machine) stopsOrHandsOver() bool { return m.stop.begun || m.handover.active() }
-
-func (m *Machine) primaryIsChanging() bool {
-	return m.stop.begun || m.handover.ends(m.epoch()) || m.upgrade.attempt.phase != upgradeNone
-}
-
-func (m *Machine) remedyMustWait() bool {
-	return m.changeInProgress() || m.handover.phase != handoverNone
-}

@@ -88,7 +88,7 @@ func (m *Machine) wantsRepair() bool {
 func (m *Machine) whyNotRepair() (why, command string) {
 	reinit := "pgquorum reinit " + string(m.opt.Name)
 	primary := m.rewindSource()
-	primaryUpgrades := primary != nil && primary.status.Upgrading != ""
+	other := m.changeUnderWay(ignoredByRepair)
 	primaryIsSound := m.present(primary) && primary.status.Serving && !primary.status.Damaged()
 	// A repair that has begun has stopped Postgres, and must not be called off for that.
 	streamsOrRepairs := m.node.repairs || (m.following() && m.pg.Streaming)
@@ -97,8 +97,8 @@ func (m *Machine) whyNotRepair() (why, command string) {
 		return "No node has a clean copy, so nothing is changed. " + m.lastCleanBackup(), ""
 	case m.st.Paused:
 		return "It will be repaired after `pgquorum resume`", "pgquorum resume"
-	case m.changeInProgress() || primaryUpgrades:
-		return "It will be repaired after the change that is in progress", ""
+	case other != noChange:
+		return "It will be repaired later, because " + other.inProgress(), ""
 	case m.isPrimary():
 		return m.whyNotLeaveDamage()
 	case m.scrub.seen.Recurred:
@@ -113,15 +113,6 @@ func (m *Machine) whyNotRepair() (why, command string) {
 		return "Commits would wait during a repair: bring another standby back, or run `" + command + "`", command
 	}
 	return "", ""
-}
-
-// changeInProgress reports whether something is under way for which a remedy that is not urgent should wait.
-func (m *Machine) changeInProgress() bool {
-	// Pending is a change of the synchronous standbys.
-	rolesChange := m.electing() || m.st.Pending != nil
-	nodesStop := m.stop.begun || m.st.Restarting()
-	dataChanges := m.upgradeProgress() != "" || m.restoreInProgress()
-	return rolesChange || nodesStop || dataChanges
 }
 
 // otherCopyMayBeClean reports whether there is another data node that is not known to be damaged.
@@ -180,7 +171,7 @@ func (m *Machine) whyNotLeaveDamage() (why, command string) {
 
 // leaveDamage has a damaged primary switch over, once a standby has been verified, and would lose nothing.
 func (m *Machine) leaveDamage() {
-	busy := m.tasks.foreground != nil || m.handover.phase != handoverNone
+	busy := m.tasks.foreground != nil || m.changeUnderWay(noChange) != noChange
 	if !m.wantsRepair() || !m.serves() || busy {
 		return
 	}

@@ -245,7 +245,7 @@ func TestRequestAnswers(t *testing.T) {
 		},
 		"restored during a switchover": {
 			onPrimary: true, before: situations{withImages(18)}, request: restore,
-			after: situations{switching, withAnswer(done(""))}, want: "the primary is changing",
+			after: situations{switching, withAnswer(done(""))}, want: "a change of primary is in progress",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

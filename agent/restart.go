@@ -31,7 +31,7 @@ type restartHost interface {
 	serves() bool
 	Status() cluster.Status
 	leaderView() *cluster.LeaderView
-	primaryIsChanging() bool
+	changeUnderWay(ignored change) change
 	chooseTarget(name cluster.NodeName) (cluster.Incarnation, string)
 	slotsSurviveOn(standby *cluster.Status) bool
 	beginHandover(o handoverOrder)
@@ -210,7 +210,7 @@ func (j *restartJob) primaryStep() {
 	if !j.isDue() || !j.host.serves() {
 		return
 	}
-	if j.host.primaryIsChanging() || j.tasks.foreground != nil {
+	if j.host.changeUnderWay(ignoredByRestart) != noChange || j.tasks.foreground != nil {
 		return
 	}
 	target, _ := j.host.chooseTarget("")

@@ -22,7 +22,7 @@ import (
 
 // beginRestore takes the first step, on the serving primary.
 func (m *Machine) beginRestore(from cluster.Incarnation, r cluster.Request) {
-	if why := cmp.Or(m.whyBusy(), m.whyNotReplaceData()); why != "" {
+	if why := cmp.Or(m.changeUnderWay(ignoredByNewRestore).inProgress(), m.whyNotReplaceData()); why != "" {
 		m.refuse(from, r, why)
 		return
 	}
@@ -39,6 +39,7 @@ func (m *Machine) beginRestore(from cluster.Incarnation, r cluster.Request) {
 // onRestoreAnswer continues on the primary when the node has restored the data, or has planned that.
 func (m *Machine) onRestoreAnswer(a cluster.Response) {
 	r, restorer := m.upgrade.attempt.request, m.upgrade.attempt.dryRunNode
+	obstacle := m.whyNotStopForAttempt()
 	switch {
 	case !a.OK:
 		m.upgradeFailed(a.Reason())
@@ -49,8 +50,8 @@ func (m *Machine) onRestoreAnswer(a cluster.Response) {
 			"Nothing was done yet. To do it: pgquorum restore --at %s --may-lose-commits",
 			a.Msg, m.st.NameOf(restorer), m.opt.Name, shellword.Quote(r.RestoreTo))
 		m.answer(r.from, r.ID, toConfirm(done(plan)))
-	case !m.serves() || m.stop.begun || m.handover.active():
-		m.upgradeFailed("the primary is changing")
+	case obstacle != "":
+		m.upgradeFailed(obstacle)
 	default:
 		m.upgrade.attempt = upgradeAttempt{}
 		m.handover.begin(m, handoverOrder{kind: handoverForRestore, target: restorer, request: &r.Request, from: r.from})

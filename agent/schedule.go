@@ -24,7 +24,7 @@ const nobody cluster.Incarnation = 0
 type scheduleHost interface {
 	effects
 	serves() bool
-	stopsOrHandsOver() bool
+	changeUnderWay(ignored change) change
 	switchoverOnPrimary(from cluster.Incarnation, r cluster.Request)
 }
 
@@ -119,7 +119,8 @@ func (j *scheduleJob) onWallClock(e WallClock) {
 	if j.st == nil || !j.host.serves() {
 		return
 	}
-	if j.host.stopsOrHandsOver() {
+	other := j.host.changeUnderWay(ignoredBySchedule)
+	if other == changeOfPrimary { // it may be this very switchover, which must not be dropped for ending late
 		return
 	}
 	isTime, whyObsolete := j.st.ScheduledDue(e.UnixMS)
@@ -131,11 +132,16 @@ func (j *scheduleJob) onWallClock(e WallClock) {
 		j.refusal = ""
 		return
 	}
-	if j.host.tryRepeat("scheduled", scheduleRetry) {
-		s := j.st.Scheduled
-		r := cluster.Request{Op: cluster.OpSwitchover, Target: s.Target, MayLoseSlots: s.MayLoseSlots, At: s.At}
-		j.host.switchoverOnPrimary(nobody, r)
+	if !j.host.tryRepeat("scheduled", scheduleRetry) {
+		return
 	}
+	if other != noChange {
+		j.onAnswer(refused(other.inProgress()))
+		return
+	}
+	s := j.st.Scheduled
+	r := cluster.Request{Op: cluster.OpSwitchover, Target: s.Target, MayLoseSlots: s.MayLoseSlots, At: s.At}
+	j.host.switchoverOnPrimary(nobody, r)
 }
 
 // drop takes the scheduled switchover out of the replicated state. The history records why.

@@ -32,7 +32,7 @@ type speedHost interface {
 	serves() bool
 	admitsClients() bool
 	Status() cluster.Status
-	remedyMustWait() bool
+	changeUnderWay(ignored change) change
 	cheapestSuccessor(kind handoverKind, fits func(*peer) bool) (cluster.Incarnation, losses)
 	beginHandover(o handoverOrder)
 }

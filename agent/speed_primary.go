@@ -65,7 +65,7 @@ func (j *speedJob) considerHandover(v *verdict) {
 		s.obstacle = "It stays the primary, because the last one was slow too"
 	case lost != 0:
 		s.obstacle, s.command = lost.objection()
-	case j.host.remedyMustWait() || j.tasks.foreground != nil:
+	case j.host.changeUnderWay(noChange) != noChange || j.tasks.foreground != nil:
 	default:
 		// waits is how long commits have been waiting. Slowness alone is no reason to hand over: clients must suffer
 		// from it, and the round that has just ended must confirm it.

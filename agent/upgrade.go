@@ -75,7 +75,6 @@ const (
 // handleUpgrade dispatches `pgquorum upgrade`, `pgquorum restore` and their flags.
 func (m *Machine) handleUpgrade(from cluster.Incarnation, r cluster.Request) {
 	rollback := m.st.WayBack
-	// WayBack names the old data that one node keeps since the last upgrade or restore, or is nil.
 	needsRollbackCopy := r.Finish || r.Undo
 	switch {
 	case m.st.Level < levelNeededFor(r):
@@ -132,24 +131,13 @@ func withArticle(op cluster.Op) string {
 	return "an upgrade"
 }
 
-// whyBusy returns what keeps the primary from beginning an attempt, or "".
-func (m *Machine) whyBusy() string {
-	switch {
-	case m.upgrade.attempt.phase != upgradeNone:
-		return withArticle(m.upgrade.attempt.request.Op) + " is in progress"
-	case m.handover.ends(m.epoch()):
-		return "a change of primary is in progress"
-	}
-	return ""
-}
-
 // beginUpgrade takes the first step, on the serving primary.
 func (m *Machine) beginUpgrade(from cluster.Incarnation, r cluster.Request) {
 	partner, why := upgradePartner(m)
 	if partner != 0 {
 		why = m.whyNotUpgrade()
 	}
-	why = cmp.Or(m.whyBusy(), why)
+	why = cmp.Or(m.changeUnderWay(ignoredByNewUpgrade).inProgress(), why)
 	if why != "" {
 		m.refuse(from, r, why)
 		return
@@ -201,8 +189,10 @@ func (m *Machine) cancelUpgrade(from cluster.Incarnation, r cluster.Request) {
 	stopsForUpgrade := h.kind == handoverForUpgrade && h.active()
 	cancelled := done("the " + string(r.Op) + " is cancelled, and the data is unchanged")
 	switch {
-	case isOtherKind || stopsForRestore:
-		m.refuse(from, r, m.whyBusy())
+	case isOtherKind:
+		m.refuse(from, r, withArticle(attempt.request.Op)+" is in progress")
+	case stopsForRestore:
+		m.refuse(from, r, changeOfPrimary.inProgress())
 	case attempt.phase == upgradeInitTarget: // the directory can be deleted only when the task has ended
 		attempt.cancelled = true
 		m.cancelBackground(TaskInitUpgradeTarget)
@@ -275,10 +265,18 @@ func (m *Machine) onUpgradeTargetReady(e Done) {
 	}
 }
 
+// whyNotStopForAttempt returns what keeps the primary from stopping once its upgrade or restore is prepared, or "".
+func (m *Machine) whyNotStopForAttempt() string {
+	if !m.serves() {
+		return "the primary is changing"
+	}
+	return m.changeUnderWay(ignoredByAttempt).inProgress()
+}
+
 // stopForUpgrade has the primary stop, and step down. From here on, the handover has the operator's request.
 func (m *Machine) stopForUpgrade() {
-	partner, why := upgradePartner(m)
-	if partner == 0 {
+	partner, whyNoPartner := upgradePartner(m)
+	if why := cmp.Or(m.whyNotStopForAttempt(), whyNoPartner); why != "" {
 		m.upgradeFailed(why)
 		return
 	}
