@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config/certs"
 )
 
@@ -60,7 +61,7 @@ func TestFailedAccept(t *testing.T) {
 
 // TestTLSAndPlaintextOnOnePort: the same port answers with TLS and without, and knows which it was.
 func TestTLSAndPlaintextOnOnePort(t *testing.T) {
-	files, err := certs.Postgres([]byte("seed"), "127.0.0.1")
+	files, err := certs.PostgresOf(cluster.KeySeed{Generation: 1, Seed: "seed"}, "127.0.0.1")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -250,12 +250,12 @@ func TestStatusExitCodes(t *testing.T) {
 	for name, want := range map[string]int{"healthy": exitOK, "degraded": exitOK, "electing": exitNoPrimary, "paused": exitNoPrimary, "forming": exitNoPrimary} {
 		env := node(t, answer(http.StatusOK, docs()[name]))
 		c, out := call(env)
-		if code := Status(t.Context(), c); code != want || out.String() != Render(docs()[name]) {
+		if code := Status(t.Context(), c); code != want || out.String() != renderStatus(docs()[name], false) {
 			t.Errorf("%s: code %d, want %d:\n%s", name, code, want, out)
 		}
 		c, out = call(env, "--json")
 		var d status.Doc
-		if code := Status(t.Context(), c); code != want || json.Unmarshal(out.Bytes(), &d) != nil || Render(d) != Render(docs()[name]) {
+		if code := Status(t.Context(), c); code != want || json.Unmarshal(out.Bytes(), &d) != nil || renderStatus(d, false) != renderStatus(docs()[name], false) {
 			t.Errorf("%s --json: code %d, want %d:\n%s", name, code, want, out)
 		}
 	}

@@ -32,9 +32,7 @@ func commandLine(label, text string) string {
 // plainWords words for the status what nodes say in the protocol's terms, or for a reader of another command.
 var plainWords = strings.NewReplacer("durability set", "set of synchronous nodes", "the founder", "the first node", ". See pgquorum status", "")
 
-// Render formats the status as text, at most 80 columns wide.
-func Render(d status.Doc) string { return renderStatus(d, false) }
-
+// renderStatus formats the status as text, at most 80 columns wide.
 func renderStatus(d status.Doc, verbose bool) string {
 	v := verdict.Of(d)
 	parts := []string{renderHeading(d, v, verbose)}

@@ -122,7 +122,7 @@ func TestOtherCausesAreNotMerged(t *testing.T) {
 			d.Problems[i].Detail = "FATAL: could not write lock file"
 		}
 	}
-	got := Render(d)
+	got := renderStatus(d, false)
 	for _, want := range []string{"none accepts clients yet", "\npg1, pg2: TROUBLE: postgres exited", "\npg3: TROUBLE: postgres exited"} {
 		if !strings.Contains(got, want) || strings.Count(got, "TROUBLE") != 2 {
 			t.Errorf("want %q, and two troubles, in\n%s", want, got)

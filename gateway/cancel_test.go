@@ -14,6 +14,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/config/certs"
 	"github.com/pgquorum/pgquorum/gateway/pgsession"
@@ -114,7 +115,7 @@ func TestCancelKeyIsEncrypted(t *testing.T) {
 	if m, err := pgproto3.NewBackend(c, c).ReceiveStartupMessage(); err != nil || fmt.Sprintf("%T", m) != "*pgproto3.SSLRequest" {
 		t.Fatalf("the server gets %+v, %v", m, err)
 	}
-	seen, _ := certs.Postgres(labKey, "localhost")
+	seen, _ := certs.PostgresOf(cluster.KeySeed{Generation: 1, Seed: string(labKey)}, "localhost")
 	pair, _ := tls.X509KeyPair(seen.Cert, seen.Key)
 	_, _ = c.Write([]byte{'S'})
 	c = tls.Server(c, &tls.Config{Certificates: []tls.Certificate{pair}})

@@ -78,7 +78,7 @@ func listen(t *testing.T) net.Listener {
 
 func startNode(t *testing.T, name string, key []byte) (*fakeNode, Node) {
 	t.Helper()
-	id, err := certs.Gateway(cluster.NodeName(name), key)
+	id, err := certs.Key{Clean: key}.Gateway(cluster.NodeName(name))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -147,7 +147,7 @@ var labKey = []byte("a key that is stretched elsewhere")
 // labNodes starts the nodes, and returns the options of a gateway for them.
 func labNodes(t *testing.T, wait time.Duration) (*lab, Options) {
 	t.Helper()
-	id, err := certs.Gateway("gateway", labKey)
+	id, err := certs.Key{Clean: labKey}.Gateway("gateway")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -224,7 +224,7 @@ func newSessionLab(t *testing.T, wait time.Duration, a, b fakeBackend, prepare .
 	t.Helper()
 	stored := password.Verifier("secret", 1)
 	l, opt := labNodes(t, wait)
-	seen, err := certs.Postgres(labKey, "localhost")
+	seen, err := certs.PostgresOf(cluster.KeySeed{Generation: 1, Seed: string(labKey)}, "localhost")
 	if err != nil {
 		t.Fatal(err)
 	}

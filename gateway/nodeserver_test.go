@@ -107,7 +107,7 @@ func TestFlood(t *testing.T) {
 // why.
 func TestBlockedGateway(t *testing.T) {
 	key := []byte("a key that is stretched elsewhere")
-	id, err := certs.Gateway("gateway", key)
+	id, err := certs.Key{Clean: key}.Gateway("gateway")
 	if err != nil {
 		t.Fatal(err)
 	}

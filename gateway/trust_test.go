@@ -18,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/config/certs"
 	"github.com/pgquorum/pgquorum/internal/lookup"
@@ -42,7 +43,7 @@ func trustGateway(n *fakeNode, verdict clientauth.Verdict) {
 
 // trustEverybody gives the primary a Postgres that asks for no password, and returns its count of logins.
 func trustEverybody(l *lab) *atomic.Int64 {
-	files, err := certs.Postgres(labKey, "localhost")
+	files, err := certs.PostgresOf(cluster.KeySeed{Generation: 1, Seed: string(labKey)}, "localhost")
 	pair, pairErr := tls.X509KeyPair(files.Cert, files.Key)
 	if err = errors.Join(err, pairErr); err != nil {
 		l.t.Fatal(err)

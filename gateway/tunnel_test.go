@@ -36,7 +36,7 @@ type enclosedNode struct {
 
 // enclose serves tunnels to a port of labHost, and gives all other connections to link.
 func enclose(t *testing.T, name cluster.NodeName, postgres int, link func(*tls.Conn)) *enclosedNode {
-	id, err := certs.Gateway(name, labKey)
+	id, err := certs.Key{Clean: labKey}.Gateway(name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +70,7 @@ func withTunnels(l *lab, opt *Options) {
 }
 
 func tunnelTarget(t *testing.T, address string, key []byte) Target {
-	id, err := certs.Gateway("gateway", key)
+	id, err := certs.Key{Clean: key}.Gateway("gateway")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -42,7 +42,7 @@ type restoreSteps struct {
 
 func (s *localServer) restoreSteps() restoreSteps {
 	fetch := func(show func(string), storeFile string) pgctl.FetchBackup {
-		return archive.RestoreWithStore(&s.n.opt.Config, s.n.log, show, storeFile)
+		return archive.RestoreDataDir(&s.n.opt.Config, s.n.log, show, storeFile)
 	}
 	return restoreSteps{restore: s.pg.Restore, fetch: fetch, storeFile: s.n.restoredStoreFile()}
 }

@@ -47,7 +47,12 @@ func TestGatewayAuthentication(t *testing.T) {
 		}
 		return id
 	}
-	member := func(name cluster.NodeName, secret []byte) (*certs.Identity, error) { return certs.New(name, secret) }
+	member := func(name cluster.NodeName, secret []byte) (*certs.Identity, error) {
+		return certs.Key{Clean: secret}.Member(name)
+	}
+	gatewayID := func(name cluster.NodeName, key []byte) (*certs.Identity, error) {
+		return certs.Key{Clean: key}.Gateway(name)
+	}
 	own := identity(member, "a", secret)
 	listen := func(key config.Secret) string {
 		t.Helper()
@@ -76,13 +81,13 @@ func TestGatewayAuthentication(t *testing.T) {
 		protocols     []string
 		in            bool
 	}{
-		{"a gateway", with, identity(certs.Gateway, "gateway", key), alpn, true},
-		{"a gateway that would be a member", with, identity(certs.Gateway, "b", key), nil, false},
-		{"a gateway with another key", with, identity(certs.Gateway, "gateway", "another key"), alpn, false},
-		{"a gateway whose key is the members' secret", with, identity(certs.Gateway, "gateway", secret), alpn, false},
-		{"a gateway that would be a member, and knows their secret as its key", with, identity(certs.Gateway, "b", secret), nil, false},
+		{"a gateway", with, identity(gatewayID, "gateway", key), alpn, true},
+		{"a gateway that would be a member", with, identity(gatewayID, "b", key), nil, false},
+		{"a gateway with another key", with, identity(gatewayID, "gateway", "another key"), alpn, false},
+		{"a gateway whose key is the members' secret", with, identity(gatewayID, "gateway", secret), alpn, false},
+		{"a gateway that would be a member, and knows their secret as its key", with, identity(gatewayID, "b", secret), nil, false},
 		{"a member that would be a gateway", with, identity(member, "b", secret), alpn, false},
-		{"a gateway, at a node without a key", without, identity(certs.Gateway, "gateway", key), alpn, false},
+		{"a gateway, at a node without a key", without, identity(gatewayID, "gateway", key), alpn, false},
 	} {
 		conf := c.id.ClientTLS("a")
 		conf.NextProtos = c.protocols

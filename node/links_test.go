@@ -116,7 +116,7 @@ func runningMember(t *testing.T) *node {
 // startTransport is the transport of a node that dials these peers, and asks accept about each link.
 func startTransport(t *testing.T, self transport.Hello, accept func(transport.Hello) error, peers ...transport.Peer) *transport.Transport {
 	t.Helper()
-	id, err := certs.New(self.Name, []byte("a secret that is stretched elsewhere"))
+	id, err := certs.Key{Clean: []byte("a secret that is stretched elsewhere")}.Member(self.Name)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -182,7 +182,7 @@ type pgGate interface {
 // pgSettings changes synchronous replication and read-only mode (task_settings.go).
 type pgSettings interface {
 	Apply(ctx context.Context, s pgctl.Settings) error
-	SettleShowing(ctx context.Context, spec pgctl.SettleSpec, show func(string)) (cluster.LSN, error)
+	Settle(ctx context.Context, spec pgctl.SettleSpec, show func(string)) (cluster.LSN, error)
 	ProbeCommits(ctx context.Context, k int) (forged bool, err error)
 	RefuseWrites(ctx context.Context, refuse bool) error
 	TerminateSessions(ctx context.Context, which cluster.Sessions, since time.Duration) (int, error)

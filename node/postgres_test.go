@@ -128,7 +128,7 @@ func (p *fakePG) TruncatePartialRecord(t cluster.Timeline, _ cluster.History) (b
 
 func (p *fakePG) Apply(context.Context, pgctl.Settings) error { return p.record("apply") }
 
-func (p *fakePG) SettleShowing(_ context.Context, s pgctl.SettleSpec, _ func(string)) (cluster.LSN, error) {
+func (p *fakePG) Settle(_ context.Context, s pgctl.SettleSpec, _ func(string)) (cluster.LSN, error) {
 	what := "settle"
 	for word, on := range map[string]bool{" from zero": s.FromZero, " from async": s.FromAsync, " without barrier": s.NoBarrier} {
 		if on {

@@ -39,7 +39,7 @@ func (s *localServer) applySyncSettings(ctx context.Context, t agent.Task, show 
 	}
 	// FromZero says that commits have waited for no standby so far, and FromAsync that sessions may still run in async
 	// mode.
-	b, err := s.pg.SettleShowing(ctx, pgctl.SettleSpec{FromZero: t.FromZero, FromAsync: t.FromAsync, NoBarrier: t.Settings.K == 0 || t.Settings.Async}, show)
+	b, err := s.pg.Settle(ctx, pgctl.SettleSpec{FromZero: t.FromZero, FromAsync: t.FromAsync, NoBarrier: t.Settings.K == 0 || t.Settings.Async}, show)
 	return agent.Result{Barrier: b}, err
 }
 

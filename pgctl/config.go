@@ -28,9 +28,6 @@ func StandbySettings() Settings {
 	return Settings{SyncNames: []string{conf.PlaceholderStandby}, SyncK: 1, SyncCommit: "on", Recovery: true}
 }
 
-// NoClientRule begins the result of CheckHBA if the rules in effect reject every network client.
-const NoClientRule = pgconfig.NoClientRule
-
 // SetClusterConfig passes on the replicated state, and reports whether that concerns the files.
 func (p *Postgres) SetClusterConfig(c confsync.Cluster) (changed bool) { return p.config.SetCluster(c) }
 

@@ -58,9 +58,9 @@ func (c SourceCopy) LeaveCluster(ctx context.Context) error {
 	return c.Postgres.config.LeaveCluster(ctx)
 }
 
-// Start is StartFollowing with a closed gate.
+// Start starts the copy as a standby, with a closed gate. It may return before Postgres accepts connections.
 func (c SourceCopy) Start(ctx context.Context, f Following) error {
-	return c.Postgres.startFollowing(ctx, f, true)
+	return c.Postgres.startFollowing(ctx, f)
 }
 
 // Admit opens or closes the gate of a server that accepts connections, also if Start has not waited for that.
@@ -135,18 +135,13 @@ func (p *Postgres) ForgetSource() error {
 	return durable.Remove(p.confFile(followPasswordFile), p.confFile("source.conf"))
 }
 
-// StartFollowing starts the copy of another server as a standby. It may return before Postgres accepts connections.
-func (p *Postgres) StartFollowing(ctx context.Context, f Following) error {
-	return p.startFollowing(ctx, f, false)
-}
-
-func (p *Postgres) startFollowing(ctx context.Context, f Following, gateClosed bool) error {
+func (p *Postgres) startFollowing(ctx context.Context, f Following) error {
 	settings, err := p.followSettings(f)
 	if err = errors.Join(err, p.clearLeftovers()); err != nil {
 		return err
 	}
 	p.Position(ctx) // finds the tablespaces that replay will need
-	err = p.Start(ctx, StartSpec{Recovery: true, Settings: StandbySettings(), GateClosed: gateClosed, following: settings})
+	err = p.Start(ctx, StartSpec{Recovery: true, Settings: StandbySettings(), GateClosed: true, following: settings})
 	if errors.Is(err, ErrNeedsWAL) {
 		return nil
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/proc"
 	"github.com/pgquorum/pgquorum/internal/procfs"
 )
@@ -52,7 +53,7 @@ func TestContractIdleStop(t *testing.T) {
 				w.must(syscall.Kill(int(parseUint(writer)), syscall.SIGSTOP))
 			}
 			continued := false
-			stopped, err := a.Stop(w.ctx, StopSpec{KeepSlots: []string{SlotName(b.inc)}, Timeout: 8 * time.Second, Idle: time.Minute, Longest: time.Minute, IdleSessions: manySessions, Continue: func() error {
+			stopped, err := a.Stop(w.ctx, StopSpec{KeepSlots: []string{cluster.SlotName(b.inc)}, Timeout: 8 * time.Second, Idle: time.Minute, Longest: time.Minute, IdleSessions: manySessions, Continue: func() error {
 				continued = true
 				return errors.Join(proc.ContinueDescendants(a.Pid()), syscall.Kill(a.Pid(), syscall.SIGCONT), syscall.Kill(receivers[0].PID, syscall.SIGCONT))
 			}})

@@ -24,6 +24,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/textfile"
 	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
+	"github.com/pgquorum/pgquorum/pgctl/server/pgconfig"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
 	"github.com/pgquorum/pgquorum/pgformat/confsync"
 )
@@ -309,7 +310,7 @@ func TestContractBadCopyOfRules(t *testing.T) {
 	}
 	l.reboot(StartSpec{Recovery: true, Settings: StandbySettings()})
 	l.promote()
-	if why, err := l.n.CheckHBA(l.ctx); err != nil || !strings.HasPrefix(why, NoClientRule) {
+	if why, err := l.n.CheckHBA(l.ctx); err != nil || !strings.HasPrefix(why, pgconfig.NoClientRule) {
 		t.Errorf("got %q, %v", why, err)
 	}
 }

@@ -27,7 +27,7 @@ func TestLifeOfTwoNodes(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
 	t.Log(w.sql(a, "SELECT version()")[0][0])
-	_, err := a.TerminateSender(w.ctx, SlotName(b.inc)) // as before each attach: the slot is there from then on
+	_, err := a.TerminateSender(w.ctx, cluster.SlotName(b.inc)) // as before each attach: the slot is there from then on
 	w.must(err)
 	if rows := w.sql(a, "SELECT count(*) FROM pg_replication_slots"); rows[0][0] != "1" {
 		t.Fatalf("%s slots for a member that may attach: its WAL receiver would fail until there is one", rows[0][0])
@@ -51,7 +51,7 @@ func TestLifeOfTwoNodes(t *testing.T) {
 
 	// From no synchronous standby to one of one.
 	w.must(a.Apply(w.ctx, Settings{SyncNames: []string{"b.e1"}, SyncK: 1}))
-	barrier, err := a.Settle(w.ctx, SettleSpec{FromZero: true})
+	barrier, err := a.Settle(w.ctx, SettleSpec{FromZero: true}, func(string) {})
 	w.must(err)
 	t.Logf("settled at %s", barrier)
 	w.must(a.CheckSettings(w.ctx))
@@ -74,7 +74,7 @@ func checkTLS(w *testCluster, a *node) {
 
 // checkSlots: a standby keeps WAL for the other members from where they are, never beyond its own replay (12.4).
 func checkSlots(w *testCluster, a, b *node) {
-	slots := []string{SlotName(a.inc), SlotName(0xc)}
+	slots := []string{cluster.SlotName(a.inc), cluster.SlotName(0xc)}
 	of := func(end cluster.LSN) {
 		w.ensureSlots(b, cluster.SlotTarget{Inc: a.inc, Busy: true, End: end}, activeMember(0xc))
 	}
@@ -159,12 +159,12 @@ func checkBarrierWaits(w *testCluster, a, b *node) {
 	w.must(b.Gone(w.ctx))
 	ctx, cancel := context.WithTimeout(w.ctx, 400*time.Millisecond)
 	defer cancel()
-	if lsn, err := a.Settle(ctx, SettleSpec{}); err == nil {
+	if lsn, err := a.Settle(ctx, SettleSpec{}, func(string) {}); err == nil {
 		w.t.Errorf("barrier at %s was acknowledged by nobody", lsn)
 	}
 	done := make(chan error, 1)
 	go func() {
-		_, err := a.Settle(w.ctx, SettleSpec{})
+		_, err := a.Settle(w.ctx, SettleSpec{}, func(string) {})
 		done <- err
 	}()
 	w.waitFor("the barrier is cancelled", func() bool {
@@ -243,7 +243,7 @@ func failOver(w *testCluster, a, b *node, id cluster.SystemID) {
 	w.must(a.SetUpstream("127.0.0.1", b.port, "a.e2")) // it needs the end of that WAL
 	w.must(<-started)
 	w.awaitStreaming(a, b, "a.e2")
-	_, err = b.Settle(w.ctx, SettleSpec{})
+	_, err = b.Settle(w.ctx, SettleSpec{}, func(string) {})
 	w.must(err)
 	w.waitFor("a has what b wrote, and not what it lost", func() bool {
 		rows, err := a.execFresh(w.ctx, "test", "SELECT to_regclass('public.won'), to_regclass('public.lost')")
@@ -255,7 +255,7 @@ func failOver(w *testCluster, a, b *node, id cluster.SystemID) {
 // switchBack checks that the standby receives the shutdown record of a clean stop (PROTOCOL 10.1.e).
 func switchBack(w *testCluster, a, b *node) {
 	start := time.Now()
-	stopped, err := b.Stop(w.ctx, StopSpec{KeepSlots: []string{SlotName(a.inc)}})
+	stopped, err := b.Stop(w.ctx, StopSpec{KeepSlots: []string{cluster.SlotName(a.inc)}})
 	w.must(err)
 	if !stopped.Clean || stopped.ShutdownEnd == 0 {
 		w.t.Errorf("stopped: %+v", stopped)

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgformat/pgmajors"
 )
 
@@ -41,7 +42,7 @@ func TestContractLogicalSlots(t *testing.T) {
 
 	d, err := a.Disk(w.ctx)
 	w.must(err)
-	_, err = a.TerminateSender(w.ctx, SlotName(b.inc))
+	_, err = a.TerminateSender(w.ctx, cluster.SlotName(b.inc))
 	w.must(err)
 	w.must(b.Clone(w.ctx, a.source(), d.Control.SystemID, nil))
 	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
@@ -59,7 +60,7 @@ func TestContractLogicalSlots(t *testing.T) {
 	if rows, err := a.execFresh(short, "test", read); err == nil {
 		t.Errorf("a consumer sees %v and waits for nobody", rows)
 	}
-	first := LogicalSlotSpec{Primary: true, Names: []string{"b.e1"}, Awaited: []string{SlotName(b.inc)}}
+	first := LogicalSlotSpec{Primary: true, Names: []string{"b.e1"}, Awaited: []string{cluster.SlotName(b.inc)}}
 	if got := w.maintainLogical(a, first); !got.Decoding || got.Dormant {
 		t.Errorf("with a slot: %+v", got)
 	}
@@ -80,7 +81,7 @@ func TestContractLogicalSlots(t *testing.T) {
 	w.must(a.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	w.ensureSlots(b, activeMember(a.inc))
 	w.follow(a, b, "a.e2")
-	w.maintainLogical(b, LogicalSlotSpec{Primary: true, Names: []string{"a.e2"}, Awaited: []string{SlotName(a.inc)}})
+	w.maintainLogical(b, LogicalSlotSpec{Primary: true, Names: []string{"a.e2"}, Awaited: []string{cluster.SlotName(a.inc)}})
 	w.sql(b, "INSERT INTO t VALUES (2)")
 	if rows := w.sql(b, read); len(rows) != 1 || !strings.Contains(rows[0][0], "2") {
 		t.Errorf("after the failover the consumer reads %v", rows)
@@ -136,7 +137,7 @@ func (w *testCluster) awaitSlotSynced(primary, standby *node) {
 func (w *testCluster) checkXminReleased(primary, standby *node) {
 	w.t.Helper()
 	kept := func() string {
-		return w.sql(primary, "SELECT coalesce(xmin, catalog_xmin) IS NOT NULL, restart_lsn FROM pg_replication_slots WHERE slot_name = '"+SlotName(standby.inc)+"'")[0][0]
+		return w.sql(primary, "SELECT coalesce(xmin, catalog_xmin) IS NOT NULL, restart_lsn FROM pg_replication_slots WHERE slot_name = '"+cluster.SlotName(standby.inc)+"'")[0][0]
 	}
 	w.must(standby.Kill())
 	w.must(standby.Gone(w.ctx))
@@ -156,7 +157,7 @@ func (w *testCluster) checkXminReleased(primary, standby *node) {
 // checkSlotEndsWithPrimary: the operator is warned beforehand, and a former primary drops the unusable slot.
 func (w *testCluster) checkSlotEndsWithPrimary(a, b *node) {
 	w.t.Helper()
-	status := w.maintainLogical(a, LogicalSlotSpec{Primary: true, Names: []string{"b.e1"}, Awaited: []string{SlotName(b.inc)}})
+	status := w.maintainLogical(a, LogicalSlotSpec{Primary: true, Names: []string{"b.e1"}, Awaited: []string{cluster.SlotName(b.inc)}})
 	if !slices.Equal(status.End, []string{"cdc"}) || len(status.Advice) != 1 || !strings.Contains(status.Advice[0], "must then resynchronise") {
 		w.t.Errorf("the primary reports %+v", status)
 	}
@@ -182,7 +183,7 @@ func TestContractFormerPrimaryKeepsNoRows(t *testing.T) {
 	w.must(errors.Join(err, b.Reload()))
 	held := func() bool { return w.sql(a, "SELECT count(s.xmin) FROM pg_replication_slots s")[0][0] != "0" }
 	w.waitFor("the feedback is there", held)
-	_, err = a.Stop(w.ctx, StopSpec{KeepSlots: []string{SlotName(b.inc)}, Timeout: time.Minute})
+	_, err = a.Stop(w.ctx, StopSpec{KeepSlots: []string{cluster.SlotName(b.inc)}, Timeout: time.Minute})
 	w.must(err)
 	elected, err := b.Fence(w.ctx)
 	w.must(err)

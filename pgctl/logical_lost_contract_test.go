@@ -90,7 +90,7 @@ func TestContractLostSlot(t *testing.T) {
 	timeline := cluster.Timeline(1)
 	switchOver := func(from, to *node) {
 		t.Helper()
-		_, err := from.Stop(w.ctx, StopSpec{KeepSlots: []string{SlotName(to.inc)}, Timeout: time.Minute})
+		_, err := from.Stop(w.ctx, StopSpec{KeepSlots: []string{cluster.SlotName(to.inc)}, Timeout: time.Minute})
 		w.must(err)
 		end, err := to.Fence(w.ctx)
 		w.must(err)

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/internal/fsinfo"
+	"github.com/pgquorum/pgquorum/pgctl/server/pgconfig"
 )
 
 // TestContractOwnFiles: pg_rewind and pg_basebackup bring the database, and leave the node's files and links alone
@@ -84,7 +85,7 @@ func TestContractNoClientRule(t *testing.T) {
 		w.must(os.WriteFile(a.dataFile("pg_hba.conf"), []byte(c.rules), 0o600))
 		_, err := a.RefreshHBA()
 		w.must(err)
-		if why, nobody, err := a.CheckLogins(w.ctx); err != nil || nobody != strings.HasPrefix(why, NoClientRule) || !strings.HasPrefix(why, c.want) || (why == "") != (c.want == "") {
+		if why, nobody, err := a.CheckLogins(w.ctx); err != nil || nobody != strings.HasPrefix(why, pgconfig.NoClientRule) || !strings.HasPrefix(why, c.want) || (why == "") != (c.want == "") {
 			t.Errorf("%q: %q, %v", c.rules, why, err)
 		}
 	}

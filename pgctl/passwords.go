@@ -48,18 +48,12 @@ func (p *Postgres) SuperuserMismatch(ctx context.Context) (string, error) {
 	return "", nil
 }
 
-// Verifier returns the SCRAM verifier of a role that may log in. It returns "" if there is none, and for the cluster's
-// roles.
+// LoginSecret returns the SCRAM verifier of a role that may log in, or "" if there is none, and for the cluster's roles.
+// salt is the "iterations:salt" that Postgres shows to that role's clients, whether or not it exists. A gateway that
+// showed another would reveal which roles do.
 //
 // Lookups run one at a time, and ctx only bounds the wait for the turn. Cancelling a running query would end the
 // session; on a slow server each client would then cause another login of ours, and these would keep the server slow.
-func (p *Postgres) Verifier(ctx context.Context, user string) (string, error) {
-	verifier, _, err := p.LoginSecret(ctx, user)
-	return verifier, err
-}
-
-// LoginSecret is Verifier, and also returns the "iterations:salt" that Postgres shows to that role's clients, whether or
-// not it exists. A gateway that showed another would reveal which roles do.
 func (p *Postgres) LoginSecret(ctx context.Context, user string) (verifier, salt string, err error) {
 	out, err := p.queryForGateway(ctx, "SELECT rolpassword, rolcanlogin AND rolname NOT IN ("+conf.QuoteLiteral(p.opt.ReplUser)+", "+conf.QuoteLiteral(conf.LocalRole)+
 		"), rolvaliduntil < now() FROM pg_authid WHERE rolpassword LIKE 'SCRAM-SHA-256$%$%' AND rolname = "+conf.QuoteLiteral(user))

@@ -49,7 +49,8 @@ func TestContractSlowLogins(t *testing.T) {
 	ask := func() (string, error) {
 		ctx, cancel := context.WithTimeout(w.ctx, time.Second)
 		defer cancel()
-		return a.Verifier(ctx, "app")
+		verifier, _, err := a.LoginSecret(ctx, "app")
+		return verifier, err
 	}
 	var clients sync.WaitGroup
 	for range 8 {

@@ -66,7 +66,7 @@ func TestContractRepairWithoutSlots(t *testing.T) {
 	if _, _, _, err := basebackup.Run(w.ctx, b.Local(), false, &catalogExtractor{dir: t.TempDir(), count: func(_, _ int64) {}}); err != nil {
 		t.Error(err)
 	}
-	if _, err := b.Settle(w.ctx, SettleSpec{NoBarrier: true}); err != nil || t.Failed() {
+	if _, err := b.Settle(w.ctx, SettleSpec{NoBarrier: true}, func(string) {}); err != nil || t.Failed() {
 		t.Fatal(err)
 	}
 
@@ -86,7 +86,7 @@ func TestContractRepairWithoutSlots(t *testing.T) {
 	rewinding, err := pgconn.Connect(w.ctx, relay.ConnInfo())
 	w.must(err)
 	w.must(b.Apply(w.ctx, Settings{SyncNames: []string{"c.e2"}, SyncK: 1}))
-	_, err = b.Settle(w.ctx, SettleSpec{FromZero: true})
+	_, err = b.Settle(w.ctx, SettleSpec{FromZero: true}, func(string) {})
 	w.must(err)
 	w.exec(rewinding, "SELECT")
 }

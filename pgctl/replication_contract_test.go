@@ -60,7 +60,7 @@ func TestContractSlotsExhausted(t *testing.T) {
 	if with, without := blocked(activeMember(0xc)), blocked(activeMember(0xb), activeMember(0xc)); with || !without {
 		t.Errorf("a blocker is reported for a member with a slot: %t; for one without: %t", with, without)
 	}
-	if _, err := a.TerminateSender(w.ctx, SlotName(0xb)); sqlState(err) != "53400" {
+	if _, err := a.TerminateSender(w.ctx, cluster.SlotName(0xb)); sqlState(err) != "53400" {
 		t.Errorf("the new member got %v", err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
@@ -72,7 +73,7 @@ func TestContractRoleRecreated(t *testing.T) {
 		_, err := n.Observe(w.ctx)
 		w.must(err)
 		_, monitoringErr := n.EnsureRoles(w.ctx)
-		_, urgentErr := n.TerminateSender(w.ctx, SlotName(0xb))
+		_, urgentErr := n.TerminateSender(w.ctx, cluster.SlotName(0xb))
 		return monitoringErr == nil && urgentErr == nil
 	})
 }

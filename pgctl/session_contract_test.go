@@ -86,7 +86,7 @@ func TestContractOurSessions(t *testing.T) {
 		w.connectAs(a, "app", "template1", "application_name=pgquorum_barrier")
 	}
 	w.must(a.Apply(w.ctx, Settings{SyncCommit: "local"}))
-	_, err := a.Settle(w.ctx, SettleSpec{FromAsync: true, NoBarrier: true})
+	_, err := a.Settle(w.ctx, SettleSpec{FromAsync: true, NoBarrier: true}, func(string) {})
 	w.must(err)
 	noDatabasePostgres(w, a)
 }

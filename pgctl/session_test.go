@@ -228,7 +228,7 @@ func TestPasswordLookupDoesNotBlockMonitoring(t *testing.T) {
 	})
 	found := make(chan error, 1)
 	go func() {
-		_, err := p.Verifier(t.Context(), "app")
+		_, _, err := p.LoginSecret(t.Context(), "app")
 		found <- err
 	}()
 	select {

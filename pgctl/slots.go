@@ -21,9 +21,6 @@ import (
 // what their members have reported. A slot that retains too much for an absent member is dropped, so that the disk does
 // not fill up. A member's slot is named after its incarnation, the identity of its volume.
 
-// SlotName is the physical slot that the member with this incarnation uses on its upstream.
-func SlotName(i cluster.Incarnation) string { return cluster.SlotName(i) }
-
 // slotLock serializes the creation and removal of replication slots.
 type slotLock struct{ mu sync.Mutex }
 

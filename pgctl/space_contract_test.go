@@ -169,12 +169,12 @@ func TestContractAbsentMemberSlot(t *testing.T) {
 	if kept := w.ensureSlots(n, absent, activeMember(0xc)); len(kept) != 1 || !kept[0].Gone {
 		t.Fatalf("it was recreated: %+v", kept)
 	}
-	w.sql(n, "SELECT pg_drop_replication_slot('"+SlotName(0xc)+"')")
+	w.sql(n, "SELECT pg_drop_replication_slot('"+cluster.SlotName(0xc)+"')")
 	w.waitFor("the WAL that no slot retains is removed", func() bool {
 		w.must(n.Checkpoint(w.ctx))
 		return oldest() > begin
 	})
-	if _, err := n.TerminateSender(w.ctx, SlotName(0xb)); err != nil { // it comes back, and asks to follow
+	if _, err := n.TerminateSender(w.ctx, cluster.SlotName(0xb)); err != nil { // it comes back, and asks to follow
 		t.Error(err)
 	}
 	if kept := w.ensureSlots(n, absent); len(kept) != 1 || kept[0].Gone {
@@ -190,7 +190,7 @@ func TestContractSlotIsMadeOnce(t *testing.T) {
 	for range 200 {
 		other := make(chan error, 1)
 		go func() {
-			_, err := n.TerminateSender(w.ctx, SlotName(0xb))
+			_, err := n.TerminateSender(w.ctx, cluster.SlotName(0xb))
 			other <- err
 		}()
 		w.ensureSlots(n, activeMember(0xb))

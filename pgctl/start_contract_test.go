@@ -13,6 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/proc"
 	"github.com/pgquorum/pgquorum/internal/procfs"
 )
@@ -80,7 +81,7 @@ func TestContractStartWithoutWAL(t *testing.T) {
 		w.exec(c, fmt.Sprintf("SAVEPOINT s%d; INSERT INTO t VALUES (%d)", i, i))
 	}
 	w.must(errors.Join(b.Kill(), b.Gone(w.ctx), b.Clone(w.ctx, a.source(), 0, nil)))
-	w.sql(a, "SELECT pg_drop_replication_slot('"+SlotName(b.inc)+"')") // from now on every WAL receiver is refused
+	w.sql(a, "SELECT pg_drop_replication_slot('"+cluster.SlotName(b.inc)+"')") // from now on every WAL receiver is refused
 
 	ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 	defer cancel()

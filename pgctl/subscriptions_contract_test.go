@@ -34,7 +34,7 @@ func TestContractSubscriptions(t *testing.T) {
 		CREATE SUBSCRIPTION spelled CONNECTION '' PUBLICATION p WITH (connect = false, synchronous_commit = 'False');
 		CREATE SUBSCRIPTION chosen CONNECTION '' PUBLICATION p WITH (connect = false, synchronous_commit = local)`, a.port))
 	w.must(a.Apply(w.ctx, Settings{SyncNames: []string{"absent"}, SyncK: 1}))
-	_, err = a.Settle(w.ctx, SettleSpec{FromZero: true, NoBarrier: true})
+	_, err = a.Settle(w.ctx, SettleSpec{FromZero: true, NoBarrier: true}, func(string) {})
 	w.must(err)
 	w.sql(a, "INSERT INTO t VALUES (1)")
 	w.waitFor("a row is applied without a standby", func() bool { return len(in("shop", "TABLE public.t")) == 1 })

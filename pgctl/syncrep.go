@@ -33,12 +33,8 @@ type SettleSpec struct {
 
 // Settle returns once every later commit waits for the standbys of the last applied settings, and these have
 // acknowledged a barrier written after that (PROTOCOL 3.3.a (2) and (3)). It may be retried after an error.
-func (p *Postgres) Settle(ctx context.Context, spec SettleSpec) (cluster.LSN, error) {
-	return p.SettleShowing(ctx, spec, func(string) {})
-}
-
-// SettleShowing is Settle that says which statements it waits for.
-func (p *Postgres) SettleShowing(ctx context.Context, spec SettleSpec, show func(string)) (cluster.LSN, error) {
+// show is told which statements it waits for.
+func (p *Postgres) Settle(ctx context.Context, spec SettleSpec, show func(string)) (cluster.LSN, error) {
 	loaded, err := p.config.AwaitSettings(ctx)
 	if err != nil {
 		return 0, fmt.Errorf("settle: %w", err)

@@ -37,15 +37,15 @@ func TestContractSettleFromAsync(t *testing.T) {
 	w.must(n.Apply(w.ctx, Settings{}))
 	ctx, cancel := context.WithTimeout(w.ctx, 2*time.Second)
 	defer cancel()
-	if _, err := n.Settle(ctx, SettleSpec{FromAsync: true, NoBarrier: true}); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "running statements") {
+	if _, err := n.Settle(ctx, SettleSpec{FromAsync: true, NoBarrier: true}, func(string) {}); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "running statements") {
 		t.Fatalf("settled while an earlier statement still runs: %v", err)
 	}
-	if _, err := n.Settle(w.ctx, SettleSpec{NoBarrier: true}); err != nil {
+	if _, err := n.Settle(w.ctx, SettleSpec{NoBarrier: true}, func(string) {}); err != nil {
 		t.Fatal(err)
 	}
 	w.exec(holder, "SELECT pg_advisory_lock(8)")
 	waited := false
-	_, err := n.SettleShowing(w.ctx, SettleSpec{FromAsync: true, NoBarrier: true}, func(why string) {
+	_, err := n.Settle(w.ctx, SettleSpec{FromAsync: true, NoBarrier: true}, func(why string) {
 		if why != "" && !waited {
 			waited = true
 			waiting("8", 1) // it began after every backend was signalled
@@ -74,7 +74,7 @@ func TestContractSettleFromZero(t *testing.T) {
 	for zero, want := range map[bool]int{true: 2, false: 0} {
 		w.waitFor("all checkpoints have completed", func() bool { return logged("starting") == logged("complete") })
 		before := logged("starting")
-		if _, err := n.Settle(w.ctx, SettleSpec{FromZero: zero, NoBarrier: true}); err != nil {
+		if _, err := n.Settle(w.ctx, SettleSpec{FromZero: zero, NoBarrier: true}, func(string) {}); err != nil {
 			t.Fatal(err)
 		}
 		w.sql(n, "CHECKPOINT")

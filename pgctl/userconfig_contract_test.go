@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
 	"github.com/pgquorum/pgquorum/tools/needs"
 )
@@ -193,7 +194,7 @@ func TestContractSourceSettings(t *testing.T) {
 	rows, err := b.execFresh(w.ctx, "test", `SELECT current_setting('primary_conninfo'), current_setting('primary_slot_name'),
 		current_setting('synchronous_standby_names') <> '', current_setting('work_mem'), current_setting('config_file')`)
 	w.must(err)
-	if r := rows[0]; r[0] != "service=pgquorum dbname=postgres" || r[1] != SlotName(b.inc) || r[2] != "t" || r[3] != "5MB" || r[4] != b.confFile("postgresql.conf") {
+	if r := rows[0]; r[0] != "service=pgquorum dbname=postgres" || r[1] != cluster.SlotName(b.inc) || r[2] != "t" || r[3] != "5MB" || r[4] != b.confFile("postgresql.conf") {
 		t.Errorf("%q", r)
 	}
 	w.follow(b, a, "b.e1")

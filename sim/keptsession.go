@@ -93,7 +93,7 @@ func (t *keptClient) push() {
 		t.e.after(t.e.us(500, 5000), func() { t.waits = false; t.push() })
 	default:
 		b := t.next
-		t.s.TrackFrontend(b)
+		t.s.Forward(b)
 		t.next = nil
 		t.send(b)
 	}

@@ -57,19 +57,6 @@ func noteBackups(d status.Doc) []status.Check {
 	return []status.Check{{Name: "backups", State: Note, Text: verdict.Of(d).Backups}}
 }
 
-// Alarm is a cluster-wide condition that needs an operator.
-type Alarm struct{ Name, Text string }
-
-// Alarms returns the conditions that `pgquorum status` shows in capitals. Each fails a doctor check.
-func Alarms(d status.Doc) (all []Alarm) {
-	for _, p := range d.AllProblems() {
-		if name := verdict.Alarms[p.Code]; name != "" {
-			all = append(all, Alarm{name, p.String()})
-		}
-	}
-	return all
-}
-
 // checkOf names the check that a problem fails.
 func checkOf(p cluster.Problem) string {
 	switch {

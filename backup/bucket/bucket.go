@@ -3,7 +3,6 @@
 package bucket
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -92,30 +91,6 @@ func openStore(address string, c Credentials) (Bucket, error) {
 		return nil, errors.New("AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY are both required, but only one of them is set")
 	}
 	return newS3(p, c), nil
-}
-
-// Probe writes, reads, lists and deletes a small object, and returns the server's error for the step that fails. If
-// deleting is not allowed, that is ErrForbidden: backups still work then.
-func Probe(ctx context.Context, b Bucket, key string) error {
-	text := []byte("pgquorum was here to see whether it may write, read and delete\n")
-	if err := b.Put(ctx, key, bytes.NewReader(text), Options{Size: int64(len(text))}); err != nil {
-		return err
-	}
-	r, _, err := b.Get(ctx, key)
-	if err != nil {
-		return err
-	}
-	got, err := io.ReadAll(io.LimitReader(r, 1<<10))
-	if err = errors.Join(err, r.Close()); err != nil {
-		return err
-	}
-	if !bytes.Equal(got, text) {
-		return fmt.Errorf("%s: %s was written, and something else was read", b, key)
-	}
-	if _, err := b.List(ctx, key); err != nil {
-		return err
-	}
-	return b.Delete(ctx, key)
 }
 
 // checkKey rejects keys that only one kind of bucket could store, so that both accept the same keys.

@@ -207,7 +207,7 @@ func checkWithoutDeleting(t *testing.T, b Bucket) {
 		!strings.Contains(err.Error(), "backups work without the permission to delete") {
 		t.Error(err)
 	}
-	if err := Probe(t.Context(), b, "probe"); !errors.Is(err, ErrForbidden) {
+	if err := probe(t.Context(), b, "probe"); !errors.Is(err, ErrForbidden) {
 		t.Error(err)
 	}
 }
@@ -218,7 +218,7 @@ func TestObjectsAreKept(t *testing.T) {
 	checkWithoutDeleting(t, b)
 	injectFault(t, server, "keep", 0)
 	injectFault(t, server, "read-only", -1)
-	if err := Probe(t.Context(), b, "probe"); err == nil || errors.Is(err, ErrForbidden) || !strings.Contains(err.Error(), "AccessDenied on PutObject") {
+	if err := probe(t.Context(), b, "probe"); err == nil || errors.Is(err, ErrForbidden) || !strings.Contains(err.Error(), "AccessDenied on PutObject") {
 		t.Error(err)
 	}
 }
@@ -364,13 +364,13 @@ func TestRole(t *testing.T) {
 	defer role.Close()
 	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", role.URL)
 	b := open(t, "s3://backups?tls=off&endpoint="+listener.Listener.Addr().String(), Credentials{})
-	if err := Probe(t.Context(), b, "probe"); err != nil || asked != 1 {
+	if err := probe(t.Context(), b, "probe"); err != nil || asked != 1 {
 		t.Errorf("%v; the role was asked %d times", err, asked)
 	}
 	shortenRetries(t)
 	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://"+refusingAddress(t))
 	b = open(t, "s3://backups?tls=off&endpoint="+listener.Listener.Addr().String(), Credentials{})
-	if err := Probe(t.Context(), b, "probe"); err == nil || !strings.Contains(err.Error(), "AWS_ACCESS_KEY_ID is not set, and this machine has no role") {
+	if err := probe(t.Context(), b, "probe"); err == nil || !strings.Contains(err.Error(), "AWS_ACCESS_KEY_ID is not set, and this machine has no role") {
 		t.Error(err)
 	}
 }

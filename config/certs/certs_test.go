@@ -57,7 +57,7 @@ func handshake(t *testing.T, server, client *tls.Config) (peer cluster.NodeName,
 
 func identity(t *testing.T, secret string, name cluster.NodeName) *Identity {
 	t.Helper()
-	id, err := New(name, []byte(secret))
+	id, err := Key{Clean: []byte(secret)}.Member(name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -117,11 +117,11 @@ func TestNamesAreChecked(t *testing.T) {
 // TestSecretIsChanged: each step of a rolling change of the secret, in which nodes of two steps meet.
 func TestSecretIsChanged(t *testing.T) {
 	node := func(name cluster.NodeName, secrets ...string) *Identity {
-		var others [][]byte
+		var others []Key
 		for _, s := range secrets[1:] {
-			others = append(others, []byte(s))
+			others = append(others, Key{Clean: []byte(s)})
 		}
-		id, err := New(name, []byte(secrets[0]), others...)
+		id, err := Key{Clean: []byte(secrets[0])}.Member(name, others...)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -150,7 +150,7 @@ func TestSecretIsChanged(t *testing.T) {
 
 func postgres(t *testing.T, seed string, names ...string) (PostgresFiles, *x509.Certificate) {
 	t.Helper()
-	f, err := Postgres([]byte(seed), names...)
+	f, err := PostgresOf(cluster.KeySeed{Generation: 1, Seed: seed}, names...)
 	if err != nil {
 		t.Fatal(err)
 	}

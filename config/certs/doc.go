@@ -15,7 +15,7 @@
 //
 // Passwords inside Postgres come from the seed too (Password). `pgquorum rotate-keys` replaces the seed (PROTOCOL 9.14).
 //
-// To change the secret without an outage, a node trusts a second one: New takes both, and links with members of
+// To change the secret without an outage, a node trusts a second one: Key.Member takes both, and links with members of
 // either.
 //
 // No check depends on the clock: certificates are valid from 1970 to 2099, and members do not check the time at all,

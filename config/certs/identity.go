@@ -68,16 +68,14 @@ func (k Key) Fingerprint() string {
 	return hex.EncodeToString(sum)
 }
 
-// Member is New for secrets that may have two spellings.
+// Member signs a certificate for name with the authority of the secret, and accepts members of it and of the others.
 func (k Key) Member(name cluster.NodeName, others ...Key) (*Identity, error) {
 	return k.identity("members", name, others)
 }
 
-// Gateway is the function Gateway for a key that may have two spellings.
-func (k Key) Gateway(name cluster.NodeName) (*Identity, error) { return k.GatewayAccepting(name) }
-
-// GatewayAccepting is Gateway that also links with the holders of other keys.
-func (k Key) GatewayAccepting(name cluster.NodeName, others ...Key) (*Identity, error) {
+// Gateway is Member for one end of a link between a node and a gateway. Its certificate is not accepted for a link
+// between members.
+func (k Key) Gateway(name cluster.NodeName, others ...Key) (*Identity, error) {
 	return k.identity("gateways", name, others)
 }
 
@@ -99,18 +97,6 @@ func (k Key) identity(purpose string, name cluster.NodeName, others []Key) (*Ide
 // cleanSecretMarker is a pseudo CA name in a server's certificate request. It announces that the server accepts the
 // clean spelling. It is the DER of CN=clean.
 const cleanSecretMarker = "\x30\x10\x31\x0e\x30\x0c\x06\x03\x55\x04\x03\x13\x05clean"
-
-// New signs a certificate for name with the authority of the secret, and accepts members of it and of the other secrets.
-// All of them are stretched.
-func New(name cluster.NodeName, secret []byte, others ...[]byte) (*Identity, error) {
-	return newIdentity("members", name, secret, others...)
-}
-
-// Gateway signs a certificate for one end of a link between a node and a gateway, with the authority of the gateways' key, which
-// is stretched. Its certificate is not accepted for a link between members.
-func Gateway(name cluster.NodeName, key []byte) (*Identity, error) {
-	return newIdentity("gateways", name, key)
-}
 
 func newIdentity(purpose string, name cluster.NodeName, secret []byte, others ...[]byte) (*Identity, error) {
 	if name == "" {

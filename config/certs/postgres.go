@@ -19,11 +19,6 @@ type PostgresFiles struct {
 	Cert, Key, CA []byte
 }
 
-// Postgres issues a server certificate for the names and addresses under which clients reach this node's Postgres.
-func Postgres(seed []byte, names ...string) (PostgresFiles, error) {
-	return PostgresOf(cluster.KeySeed{Generation: 1, Seed: string(seed)}, names...)
-}
-
 // postgresAuthority derives the CA of a generation. Each has its own name, because some clients find an issuer by that
 // alone.
 func postgresAuthority(k cluster.KeySeed) (*authority, error) {

@@ -145,7 +145,7 @@ func (k *Keeper) publish(s Set) (err error) {
 		s.Member, err = s.Members.Current.Member(k.name, s.Members.Others()...)
 	}
 	if err == nil && !s.Config.GatewayKey.Empty() {
-		s.Gateway, err = s.Gateways.Current.GatewayAccepting(k.name, s.Gateways.Others()...)
+		s.Gateway, err = s.Gateways.Current.Gateway(k.name, s.Gateways.Others()...)
 	}
 	if err == nil {
 		s.GatewayKeys, s.Replaced = s.Gateways.Fingerprints(), make(chan struct{})

@@ -42,7 +42,7 @@ func TestCommitOfALostTransaction(t *testing.T) {
 		s.ServerLost()
 		if c.ignored != "" {
 			left, _ := s.Intercept(parseMessage(c.ignored))
-			s.TrackFrontend(left)
+			s.Forward(left)
 		}
 		play(s, c.then)
 		if got := summarize(s.TrackBackend(slices.Concat(parseMessage("C ROLLBACK"), parseMessage("Z I")))); got != c.want || s.Ended() != c.over {

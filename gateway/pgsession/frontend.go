@@ -16,9 +16,6 @@ import (
 // resumed on another server. A "probe" is a statement that the gateway adds to a write, to find its commit after a
 // failover.
 
-// TrackFrontend is Forward for a session that gets no probes, because Survey is never called for it.
-func (s *Session) TrackFrontend(b []byte) { s.Forward(b) }
-
 // Forward tracks a client's messages, and returns what the server is to get for them. That is valid until the next call.
 func (s *Session) Forward(b []byte) []byte {
 	// What the gateway has last found out by querying the session's state no longer holds.

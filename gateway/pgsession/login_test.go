@@ -14,6 +14,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config/certs"
 )
 
@@ -44,8 +45,8 @@ func impostor(t *testing.T, cluster string, sends ...[]byte) net.Conn {
 }
 
 // configOf returns the TLS configuration of a cluster's gateway.
-func configOf(t *testing.T, cluster string) *tls.Config {
-	files, err := certs.Postgres([]byte(cluster+" is the name of a cluster, and long enough for a seed"), "db")
+func configOf(t *testing.T, name string) *tls.Config {
+	files, err := certs.PostgresOf(cluster.KeySeed{Generation: 1, Seed: name + " is the name of a cluster, and long enough for a seed"}, "db")
 	if err != nil {
 		t.Fatal(err)
 	}

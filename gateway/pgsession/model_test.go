@@ -167,7 +167,7 @@ func (p *modelClient) roundTrip(b []byte) (state byte, code string) {
 	}
 	dies := p.rng.IntN(4) == 0
 	p.reconnect()
-	for p.s.TrackFrontend(b); ; p.reconnect() {
+	for p.s.Forward(b); ; p.reconnect() {
 		answer, alive := p.serve(b, dies)
 		received = append(received, p.s.TrackBackend(answer)...)
 		if alive {

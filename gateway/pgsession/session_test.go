@@ -17,7 +17,7 @@ func play(s *Session, script string) {
 		if response, ok := strings.CutPrefix(line, "> "); ok {
 			s.TrackBackend(parseMessage(response))
 		} else if line != "" {
-			s.TrackFrontend(parseMessage(line))
+			s.Forward(parseMessage(line))
 		}
 	}
 }
@@ -85,7 +85,7 @@ func TestPendingLimit(t *testing.T) {
 			case 'P':
 				m[len(m)-1]++ // the same one again is no more to remember
 			}
-			s.TrackFrontend(m)
+			s.Forward(m)
 		}
 		size := 0
 		for _, g := range s.batches {
@@ -114,12 +114,12 @@ func TestMuchInATransaction(t *testing.T) {
 		},
 	} {
 		s := NewSession()
-		s.TrackFrontend(append(parseMessage("P s set a = 1"), parseMessage("S")...))
+		s.Forward(append(parseMessage("P s set a = 1"), parseMessage("S")...))
 		s.TrackBackend(slices.Concat(encode('1', nil), encode('Z', []byte("I"))))
-		s.TrackFrontend(encodeQuery("begin"))
+		s.Forward(encodeQuery("begin"))
 		s.TrackBackend(encode('Z', []byte("T")))
 		for i := range 5_000 {
-			s.TrackFrontend(messages(i))
+			s.Forward(messages(i))
 			if messages(i)[0] == 'B' {
 				s.TrackBackend(encode('2', nil))
 			}

@@ -266,9 +266,6 @@ func (c *Children) wait(child *Child, pipes *pipes) {
 	close(child.done)
 }
 
-// Stats returns how many processes were started, and how many orphans were reaped.
-func (c *Children) Stats() (started, reaped uint64) { return c.started.Load(), c.reaped.Load() }
-
 // Running lists the pids of the living processes that we started.
 func (c *Children) Running() []int {
 	c.mu.Lock()

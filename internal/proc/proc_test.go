@@ -105,10 +105,10 @@ func TestNoExitCodeLost(t *testing.T) {
 		t.Errorf("%d of %d exit codes wrong, first: %s", len(wrong), workers*each, wrong[0])
 	}
 	eventually(t, "no zombie left, all orphans reaped", func() bool {
-		_, reaped := c.Stats()
+		reaped := c.reaped.Load()
 		return zombies(t) == 0 && reaped == workers*each
 	})
-	started, reaped := c.Stats()
+	started, reaped := c.started.Load(), c.reaped.Load()
 	t.Logf("%d started, %d orphans reaped, %d codes lost", started, reaped, len(wrong))
 }
 

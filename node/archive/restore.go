@@ -31,14 +31,9 @@ import (
 // a function to call afterwards. The cluster's configuration and key-value store are stored apart from the base backup.
 // Their versions at the target are left in files, which the node applies later.
 
-// RestoreDataDir returns the function that restores a new cluster's data directory to the target in PGQUORUM_RESTORE (PROTOCOL
-// 19.9).
-func RestoreDataDir(cfg *config.Config, log *slog.Logger, show func(string)) pgctl.FetchBackup {
-	return RestoreWithStore(cfg, log, show, "")
-}
-
-// RestoreWithStore is RestoreDataDir that also writes the key-value store to a file, if one is named (PROTOCOL 18.8).
-func RestoreWithStore(cfg *config.Config, log *slog.Logger, show func(string), storeFile string) pgctl.FetchBackup {
+// RestoreDataDir returns the function that restores a new cluster's data directory to the target in PGQUORUM_RESTORE
+// (PROTOCOL 19.9). It also writes the key-value store to a file, if one is named (PROTOCOL 18.8).
+func RestoreDataDir(cfg *config.Config, log *slog.Logger, show func(string), storeFile string) pgctl.FetchBackup {
 	return func(ctx context.Context, dir string, mapTablespace backup.TablespaceMapper) ([]string, func() error, error) {
 		p, err := findTarget(ctx, cfg, dir, log, show)
 		if err != nil {

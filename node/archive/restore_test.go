@@ -54,7 +54,7 @@ func TestRestoreLeavesConfig(t *testing.T) {
 	} {
 		var log, notes strings.Builder
 		fetch := RestoreDataDir(&config.Config{Restore: c.target, RestoreFrom: "file://" + from}, slog.New(slog.NewTextHandler(&log, nil)),
-			func(note string) { notes.WriteString(note + "\n") })
+			func(note string) { notes.WriteString(note + "\n") }, "")
 		_, done, err := fetch(t.Context(), dir, nil)
 		if err != nil {
 			t.Fatalf("%s: %v", c.target, err)

@@ -25,7 +25,7 @@ type Identity struct {
 // identity is nil without a key.
 func (c ChildConfig) identity() *Identity {
 	key := certs.Key{Clean: c.Key, Verbatim: c.VerbatimKey}
-	id, err := key.GatewayAccepting(CertificateName, c.OtherKeys...)
+	id, err := key.Gateway(CertificateName, c.OtherKeys...)
 	if err != nil {
 		return nil
 	}

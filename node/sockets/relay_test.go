@@ -33,7 +33,7 @@ import (
 var memberIdentities = sync.OnceValue(func() map[cluster.NodeName]*certs.Identity {
 	all := map[cluster.NodeName]*certs.Identity{}
 	for _, name := range []cluster.NodeName{"a", "far"} {
-		id, err := certs.New(name, bytes.Repeat([]byte("secret"), 8))
+		id, err := certs.Key{Clean: bytes.Repeat([]byte("secret"), 8)}.Member(name)
 		if err != nil {
 			panic(err)
 		}

@@ -93,7 +93,7 @@ type identityCache struct {
 func (c *identityCache) of(keys Keys) (id *certs.Identity, err error) {
 	if c.id == nil || !reflect.DeepEqual(c.keys, keys) {
 		c.keys = keys
-		c.id, err = keys.Current.GatewayAccepting(keys.Node, keys.Others...)
+		c.id, err = keys.Current.Gateway(keys.Node, keys.Others...)
 	}
 	return c.id, err
 }

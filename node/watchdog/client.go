@@ -267,9 +267,6 @@ func (c *Client) Disarm() error {
 // Confirmed is the deadline that the watchdog has confirmed last, 0 when there is none.
 func (c *Client) Confirmed() time.Duration { return time.Duration(c.confirmed.Load()) }
 
-// Fired returns how often the deadline has expired.
-func (c *Client) Fired() uint64 { return c.fired.Load() }
-
 // Hold gives the watchdog a copy of a connection's socket and returns when it has confirmed that it holds it.
 // Release takes the copy back; it does not wait and may be called more than once. A hold ends with the watchdog.
 func (c *Client) Hold(ctx context.Context, conn syscall.Conn) (release func(), err error) {
@@ -289,21 +286,6 @@ func (c *Client) Hold(ctx context.Context, conn syscall.Conn) (release func(), e
 		return nil, fmt.Errorf("give the watchdog a link: %w", err)
 	}
 	return release, nil
-}
-
-// KillsNamespace reports whether the watchdog kills the whole PID namespace, which evidence of death needs (PROTOCOL 6.2).
-func (c *Client) KillsNamespace() bool { return c.ownsNamespace }
-
-// Alive reports whether the watchdog runs.
-func (c *Client) Alive() bool {
-	select {
-	case <-c.child.Done():
-		return false
-	default:
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		return !c.gone
-	}
 }
 
 // Done is closed when the watchdog process has exited.

@@ -202,7 +202,7 @@ func namespaceInit() error {
 	if err != nil {
 		return err
 	}
-	if !c.KillsNamespace() {
+	if !c.ownsNamespace {
 		return fmt.Errorf("not whole: %v", children.Scope())
 	}
 	for i := range busyProcesses {
@@ -261,7 +261,7 @@ func suspendsAll(ctx context.Context, c *Client) error {
 }
 
 func awaitFire(ctx context.Context, children *proc.Children, c *Client) error {
-	for c.Fired() == 0 {
+	for c.fired.Load() == 0 {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -270,7 +270,7 @@ func awaitFire(ctx context.Context, children *proc.Children, c *Client) error {
 	if err := children.Gone(ctx); err != nil {
 		return err
 	}
-	if !c.Alive() {
+	if !c.isAlive() {
 		return ErrGone
 	}
 	return nil

@@ -112,13 +112,13 @@ func TestDeadlineKills(t *testing.T) {
 	} else {
 		t.Logf("killed and reaped %s after the deadline", at-later)
 	}
-	eventually(t, "it reports that it fired", func() bool { return c.Fired() == 1 && c.Confirmed() == 0 })
+	eventually(t, "it reports that it fired", func() bool { return c.fired.Load() == 1 && c.Confirmed() == 0 })
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	if err := children.Gone(ctx); err != nil {
 		t.Error(err)
 	}
-	if !c.Alive() {
+	if !c.isAlive() {
 		t.Error("killed itself")
 	}
 }
@@ -242,7 +242,7 @@ func TestDisarm(t *testing.T) {
 	}
 	eventually(t, "disarmed", func() bool { return c.Confirmed() == 0 })
 	eventually(t, "the deadline is past", func() bool { return Now() > deadline+50*time.Millisecond })
-	if c.Fired() != 0 {
+	if c.fired.Load() != 0 {
 		t.Error("fired")
 	}
 	_ = victim.Kill()
@@ -360,7 +360,7 @@ func TestGoneClient(t *testing.T) {
 	near, _ := tcpPair(t)
 	_ = c.child.Kill()
 	<-c.Done()
-	eventually(t, "it knows", func() bool { return !c.Alive() && c.Extend(Now()+time.Hour) != nil })
+	eventually(t, "it knows", func() bool { return !c.isAlive() && c.Extend(Now()+time.Hour) != nil })
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	if _, err := c.Hold(ctx, near); err == nil || ctx.Err() != nil {
@@ -401,5 +401,17 @@ func TestSuperviseRestarts(t *testing.T) {
 	}
 	if got := children.Running(); len(got) != 0 {
 		t.Errorf("left running: %v", got)
+	}
+}
+
+// isAlive reports whether the watchdog runs.
+func (c *Client) isAlive() bool {
+	select {
+	case <-c.child.Done():
+		return false
+	default:
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return !c.gone
 	}
 }

@@ -27,23 +27,6 @@ const (
 // postgresEpoch is the year 2000, from which Postgres counts microseconds.
 const postgresEpoch = 946_684_800_000_000
 
-// FindTargetTime reads the records that begin in the segment at p.Start, up to the first commit or abort after moment,
-// as recovery_target_time would. later is the start of that record, and last the end of the last commit, abort or
-// PREPARE TRANSACTION by then; each is zero if the segment has none. p.Dir must have the same files as for Records.
-func FindTargetTime(p EndParams, moment time.Time) (last, later cluster.LSN, err error) {
-	err = eachRecord(p, rmgrTransaction, func(r *reader, rec record) bool {
-		at, ends := xactEndTime(r.head[16], r.body)
-		switch {
-		case ends && at.After(moment):
-			later = rec.start
-		case ends, isPreparedBy(r.head[16], r.body, moment):
-			last = rec.next
-		}
-		return later == 0
-	})
-	return last, later, err
-}
-
 // xactEndTime returns the timestamp of a commit or abort record, and false for other records of the transaction
 // resource manager.
 func xactEndTime(info byte, body []byte) (time.Time, bool) {

@@ -12,7 +12,7 @@ import (
 
 // TestFindTargetTime: the transactions of a file are found, also long ones, and also if the file begins with a record
 // that a crash has torn.
-func TestFindTargetTime(t *testing.T) {
+func TestfindTargetTime(t *testing.T) {
 	const file = 1 << 20
 	noon := time.Date(2026, 12, 28, 12, 0, 0, 0, time.UTC)
 	l := newLog(t)
@@ -35,7 +35,7 @@ func TestFindTargetTime(t *testing.T) {
 	last := end(infoAbort, 2*time.Second, 0)
 	l.write(t)
 	for after, want := range map[time.Duration][2]cluster.LSN{0: {first, first}, time.Second: {long, aborted}, time.Hour: {last, 0}} {
-		if last, later, err := FindTargetTime(l.params(l.base+file), noon.Add(after)); err != nil || [2]cluster.LSN{last, later} != want {
+		if last, later, err := findTargetTime(l.params(l.base+file), noon.Add(after)); err != nil || [2]cluster.LSN{last, later} != want {
 			t.Errorf("%s after noon: %s and %s, want %s (%v)", after, last, later, want, err)
 		}
 	}
@@ -65,4 +65,21 @@ func TestLastCommit(t *testing.T) {
 			t.Errorf("up to %s: %s, want %s (%v)", limit, got, want, err)
 		}
 	}
+}
+
+// findTargetTime reads the records that begin in the segment at p.Start, up to the first commit or abort after moment,
+// as recovery_target_time would. later is the start of that record, and last the end of the last commit, abort or
+// PREPARE TRANSACTION by then; each is zero if the segment has none. p.Dir must have the same files as for Records.
+func findTargetTime(p EndParams, moment time.Time) (last, later cluster.LSN, err error) {
+	err = Records(p, func(r Record) bool {
+		at, ends := r.TransactionEnd()
+		switch {
+		case ends && at.After(moment):
+			later = r.Start
+		case ends, r.PreparedBy(moment):
+			last = r.End
+		}
+		return later == 0
+	})
+	return last, later, err
 }

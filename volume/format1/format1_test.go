@@ -163,8 +163,8 @@ func TestAmongPeers(t *testing.T) {
 		key, seed string
 		want      bool
 	}{{"key", "format1:a:b:c", true}, {"key", "0123", false}, {"key", "", false}, {"other key", "format1:a:b:c", false}} {
-		peer, errPeer := certs.New("pg2", []byte(c.key))
-		self, errSelf := certs.New("pg1", []byte("key"))
+		peer, errPeer := certs.Key{Clean: []byte(c.key)}.Member("pg2")
+		self, errSelf := certs.Key{Clean: []byte("key")}.Member("pg1")
 		server := peer.ServerTLS()
 		Announce(server, func() string { return c.seed })
 		ln, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})

@@ -99,13 +99,6 @@ func (p *Parking) drain(c net.Conn) {
 	}
 }
 
-// Parked is the number of connections that wait now.
-func (p *Parking) Parked() int {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return len(p.conns)
-}
-
 // Hold keeps all connections that come from now on.
 func (p *Parking) Hold() {
 	p.mu.Lock()

@@ -199,3 +199,10 @@ func TestFenceWithoutPostgres(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// Parked is the number of connections that wait now.
+func (p *Parking) Parked() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.conns)
+}
