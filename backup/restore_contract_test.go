@@ -205,7 +205,7 @@ func TestContractRestore(t *testing.T) {
 		}
 		a.mu.Lock()
 		for _, step := range []string{"copying the data", "restore test, downloading the base backup", "restore test, replaying WAL"} {
-			if !regexp.MustCompile(step + `: \d+ of \d+ [kM]B`).MatchString(a.doings) {
+			if !regexp.MustCompile(step + `: [\d.]+ of [\d.]+ [kM]B`).MatchString(a.doings) {
 				t.Errorf("no bytes were shown for %q:\n%s", step, a.doings)
 			}
 		}
