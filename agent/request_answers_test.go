@@ -235,7 +235,7 @@ func TestRequestAnswers(t *testing.T) {
 		"the target is lost": {
 			onPrimary: true, before: situations{withImages(18)}, request: upgrade, want: "no standby can take over",
 			after: situations{
-				func(l *harness) { l.m.node.imageChecked = true },
+				func(l *harness) { l.m.image.checkedAsPrimary = true },
 				withNewDirectory, withAnswer(done("")), withAnswer(done("")), withoutNode(2), withoutNode(3), withNewDirectory,
 			},
 		},
@@ -245,7 +245,7 @@ func TestRequestAnswers(t *testing.T) {
 		},
 		"restored during a switchover": {
 			onPrimary: true, before: situations{withImages(18)}, request: restore,
-			after: situations{switching, withAnswer(done(""))}, want: "the primary is changing",
+			after: situations{switching, withAnswer(done(""))}, want: "a change of primary is in progress",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

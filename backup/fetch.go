@@ -15,13 +15,14 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/internal/durable"
-	"github.com/pgquorum/pgquorum/internal/progress"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
@@ -308,18 +309,15 @@ func (f *fetcher) checkSpoolSpace(first, last uint64) error {
 	}
 	if free, needed := freeBytes(f.spool), bytes+cluster.CloneReserve; bytes > 0 && free < needed {
 		return fmt.Errorf("too little space to read a long WAL record: %s has %s free, and needs %s: enlarge the volume, or free space on it",
-			f.spool, progress.Size(free), progress.Size(needed))
+			f.spool, bytesize.Format(free), bytesize.Format(needed))
 	}
 	return nil
 }
 
 // freeBytes is zero if it cannot be told. Tests replace it.
 var freeBytes = func(dir string) int64 {
-	var volume syscall.Statfs_t
-	if syscall.Statfs(dir, &volume) != nil {
-		return 0
-	}
-	return int64(volume.Bavail) * volume.Frsize
+	volume, _ := fsinfo.SpaceAt(dir)
+	return volume.Free
 }
 
 // spoolThrough downloads a range of segments. It stops at one that is absent or damaged, which its own reader reports.
@@ -396,10 +394,7 @@ func (f *fetcher) fetch(ctx context.Context, name, to string) (key string, err e
 		if isFinal(err) || errors.Is(err, bucket.ErrNoKey) || ctx.Err() != nil || try == fetchAttempts {
 			return key, err
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(time.Duration(try) * time.Second):
-		}
+		poll.Sleep(ctx, time.Duration(try)*time.Second)
 	}
 }
 

@@ -11,6 +11,8 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // `pgquorum backup` returns once the primary has taken the request. With --wait it then polls the status until that
@@ -54,7 +56,7 @@ func (c Call) awaitBackup(ctx context.Context) (string, error) {
 			return text, nil
 		}
 		printer.show(text, time.Now())
-		if !sleep(ctx, progressPoll) {
+		if !poll.Sleep(ctx, progressPoll) {
 			return "", ctx.Err()
 		}
 	}
@@ -87,7 +89,7 @@ func (w *backupWait) observe(d status.Doc, now time.Time) (text string, complete
 			if b.Requests.Failure != "" {
 				return "", false, errors.New(b.Requests.Failure)
 			}
-			return fmt.Sprintf("the base backup is complete and can be restored: %s, by %s", cluster.ApproxSize(uint64(b.Bytes)), b.By), true, nil
+			return fmt.Sprintf("the base backup is complete and can be restored: %s, by %s", bytesize.Format(b.Bytes), b.By), true, nil
 		}
 	}
 	if obstacle == "" {

@@ -12,12 +12,13 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster/command"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 )
 
 // After a failover, the old primary may have WAL that the new one never got. It must give that up to rejoin, by
 // pg_rewind or a clone. Before it does, it saves that WAL and what it can read of the changed rows. `pgquorum
 // discarded` collects these records from all nodes, and says above all whether clients may have been told that the
-// transactions had committed (Acked). An epoch is the term of office of one primary.
+// transactions had committed (Acked).
 
 // discardedKept is how many sets of discarded transactions a node keeps: see pgctl/data/datadir.
 const discardedKept = 5
@@ -133,7 +134,7 @@ func (x discardedBy) describe() string {
 	if x.Why != "" {
 		head("unknown", "the analysis is incomplete: "+x.Why)
 	}
-	text := fmt.Sprintf("on %s in %s: %s of WAL", x.Node, x.Dir, formatSize(uint64(x.Bytes)))
+	text := fmt.Sprintf("on %s in %s: %s of WAL", x.Node, x.Dir, bytesize.Format(x.Bytes))
 	if x.Left > 0 {
 		text += fmt.Sprintf(", without the last %d files", x.Left)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/data/hacleanup"
 	"github.com/pgquorum/pgquorum/pgctl/replication/pgremote"
@@ -57,9 +58,9 @@ func (c SourceCopy) LeaveCluster(ctx context.Context) error {
 	return c.Postgres.config.LeaveCluster(ctx)
 }
 
-// Start is StartFollowing with a closed gate.
+// Start starts the copy as a standby, with a closed gate. It may return before Postgres accepts connections.
 func (c SourceCopy) Start(ctx context.Context, f Following) error {
-	return c.Postgres.startFollowing(ctx, f, true)
+	return c.Postgres.startFollowing(ctx, f)
 }
 
 // Admit opens or closes the gate of a server that accepts connections, also if Start has not waited for that.
@@ -84,7 +85,7 @@ func (c SourceCopy) BecomeStandby(ctx context.Context, lastPrimary bool) error {
 	if _, err := hacleanup.DropSlots(p.opt.DataDir, func(name string) bool { return !strings.HasPrefix(name, cluster.FollowSlotPrefix) }); err != nil {
 		return err
 	}
-	if exists(p.dataFile("standby.signal")) {
+	if fsinfo.HasEntry(p.dataFile("standby.signal")) {
 		return nil
 	}
 	if lastPrimary {
@@ -134,18 +135,13 @@ func (p *Postgres) ForgetSource() error {
 	return durable.Remove(p.confFile(followPasswordFile), p.confFile("source.conf"))
 }
 
-// StartFollowing starts the copy of another server as a standby. It may return before Postgres accepts connections.
-func (p *Postgres) StartFollowing(ctx context.Context, f Following) error {
-	return p.startFollowing(ctx, f, false)
-}
-
-func (p *Postgres) startFollowing(ctx context.Context, f Following, gateClosed bool) error {
+func (p *Postgres) startFollowing(ctx context.Context, f Following) error {
 	settings, err := p.followSettings(f)
 	if err = errors.Join(err, p.clearLeftovers()); err != nil {
 		return err
 	}
 	p.Position(ctx) // finds the tablespaces that replay will need
-	err = p.Start(ctx, StartSpec{Recovery: true, Settings: StandbySettings(), GateClosed: gateClosed, following: settings})
+	err = p.Start(ctx, StartSpec{Recovery: true, Settings: StandbySettings(), GateClosed: true, following: settings})
 	if errors.Is(err, ErrNeedsWAL) {
 		return nil
 	}
@@ -179,7 +175,7 @@ const followerGrace = time.Second
 // followerSenders returns the WAL senders of standby clusters. Those need the shutdown checkpoint to be promoted without
 // doubt (PROTOCOL 23.5).
 func (p *Postgres) followerSenders(ctx context.Context) (pids []int) {
-	if exists(p.dataFile("standby.signal")) {
+	if fsinfo.HasEntry(p.dataFile("standby.signal")) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, followerGrace)
@@ -259,7 +255,7 @@ func (p *Postgres) endRecovery(ctx context.Context) error {
 		return err
 	}
 	// Postgres removes the signal file before the checkpoint with which the new timeline begins.
-	if !exists(p.dataFile("standby.signal")) && !exists(p.dataFile("recovery.signal")) && c.MinRecoveryPoint == 0 {
+	if !fsinfo.HasEntry(p.dataFile("standby.signal")) && !fsinfo.HasEntry(p.dataFile("recovery.signal")) && c.MinRecoveryPoint == 0 {
 		return nil
 	}
 	if err := p.writer.save(p.dataFile("recovery.signal"), nil); err != nil {

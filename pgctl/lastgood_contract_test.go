@@ -21,8 +21,10 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/textfile"
 	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
+	"github.com/pgquorum/pgquorum/pgctl/server/pgconfig"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
 	"github.com/pgquorum/pgquorum/pgformat/confsync"
 )
@@ -308,7 +310,7 @@ func TestContractBadCopyOfRules(t *testing.T) {
 	}
 	l.reboot(StartSpec{Recovery: true, Settings: StandbySettings()})
 	l.promote()
-	if why, err := l.n.CheckHBA(l.ctx); err != nil || !strings.HasPrefix(why, NoClientRule) {
+	if why, err := l.n.CheckHBA(l.ctx); err != nil || !strings.HasPrefix(why, pgconfig.NoClientRule) {
 		t.Errorf("got %q, %v", why, err)
 	}
 }
@@ -323,7 +325,7 @@ func TestContractFlatRules(t *testing.T) {
 	}
 	for name, text := range map[string]string{
 		"pg_hba.conf": main + "host all all all md5\n", "d/staff": "bob, \"c d\" # who\r\n@more\n", "d/more": "+eve", "d/none": "",
-		"d/2.conf": confsync.BOM + "host @more all all reject\n", "d/10.conf": "local all all peer\n", "d/.x.conf": "nonsense",
+		"d/2.conf": textfile.Mark + "host @more all all reject\n", "d/10.conf": "local all all peer\n", "d/.x.conf": "nonsense",
 	} {
 		l.write(l.n.dataFile(name), text)
 	}

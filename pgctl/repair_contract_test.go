@@ -18,6 +18,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/replication/basebackup"
 	"github.com/pgquorum/pgquorum/pgctl/replication/rewindrelay"
 	"github.com/pgquorum/pgquorum/tools/needs"
@@ -65,13 +66,13 @@ func TestContractRepairWithoutSlots(t *testing.T) {
 	if _, _, _, err := basebackup.Run(w.ctx, b.Local(), false, &catalogExtractor{dir: t.TempDir(), count: func(_, _ int64) {}}); err != nil {
 		t.Error(err)
 	}
-	if _, err := b.Settle(w.ctx, SettleSpec{NoBarrier: true}); err != nil || t.Failed() {
+	if _, err := b.Settle(w.ctx, SettleSpec{NoBarrier: true}, func(string) {}); err != nil || t.Failed() {
 		t.Fatal(err)
 	}
 
 	started := make(chan error, 1)
 	go func() { started <- c.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}) }()
-	w.waitFor("c has begun to start", func() bool { return c.Running() && exists(c.dataFile("postmaster.pid")) })
+	w.waitFor("c has begun to start", func() bool { return c.Running() && fsinfo.HasEntry(c.dataFile("postmaster.pid")) })
 	w.follow(c, b, "c.e2")
 	w.must(<-started)
 	if got := w.sql(c, "SELECT count(*) FROM won")[0][0]; got != "50000" {
@@ -85,7 +86,7 @@ func TestContractRepairWithoutSlots(t *testing.T) {
 	rewinding, err := pgconn.Connect(w.ctx, relay.ConnInfo())
 	w.must(err)
 	w.must(b.Apply(w.ctx, Settings{SyncNames: []string{"c.e2"}, SyncK: 1}))
-	_, err = b.Settle(w.ctx, SettleSpec{FromZero: true})
+	_, err = b.Settle(w.ctx, SettleSpec{FromZero: true}, func(string) {})
 	w.must(err)
 	w.exec(rewinding, "SELECT")
 }

@@ -15,6 +15,8 @@ import (
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/internal/bounded"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
+	"github.com/pgquorum/pgquorum/internal/textfile"
 )
 
 // Order is the path of a file with a recovery target, as in PGQUORUM_RESTORE_ONCE. The empty one is never pending.
@@ -44,7 +46,7 @@ func (o Order) Target() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("the file could not be deleted after the restore: %s: %w", dir, err)
 	}
-	target := strings.Trim(string(text), "\ufeff \t\r\n")
+	target := strings.TrimSpace(textfile.Decode(text))
 	_, err = backup.ParseRecoveryTarget(target)
 	if err != nil {
 		return "", fmt.Errorf("its content %w", err)
@@ -54,8 +56,7 @@ func (o Order) Target() (string, error) {
 
 // Pending reports whether the order is still to be carried out.
 func (o Order) Pending() bool {
-	_, err := os.Lstat(string(o))
-	return err == nil
+	return fsinfo.HasEntry(string(o))
 }
 
 // Complete keeps the order from acting again. It may be repeated.

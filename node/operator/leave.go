@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // `pgquorum leave` ends a cluster, so that a single server can run on this node's volume. That is called a departure:
@@ -18,7 +19,7 @@ import (
 //     replaced. If another node has it, the command must be run there.
 //  2. This node becomes the primary by a switchover, so it has every acknowledged commit. It rebuilds the indexes that
 //     standbys lack.
-//  3. The members store the epoch, the term of this primary, in which the end of the cluster means a departure.
+//  3. The members store the epoch in which the end of the cluster means a departure.
 //  4. Demote, the last command that raft applies, is proposed for that epoch. No primary can follow it.
 //
 // If no primary serves, the operator can accept the loss of commits, and this node leaves alone.
@@ -119,10 +120,8 @@ func (s leaver) awaitIndexes(ctx context.Context) error {
 		if err != nil || withdrawn == "" {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !poll.Sleep(ctx, rebuildInterval) {
 			return fmt.Errorf("%s still rebuilds %s: leave when pgquorum status no longer shows that", s.opt.Name, withdrawn)
-		case <-time.After(rebuildInterval):
 		}
 	}
 }

@@ -16,6 +16,8 @@ import (
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/internal/proc"
 	"github.com/pgquorum/pgquorum/internal/progress"
 	"github.com/pgquorum/pgquorum/pgformat/pages"
@@ -230,7 +232,7 @@ func (s *Scrubber) step(ctx context.Context) error {
 	case len(s.Suspects)+len(s.inquired()) > 0:
 		return s.judgeSuspects(ctx)
 	case s.complete:
-		s.opt.Log.Info("all pages were read", "data", progress.Size(s.Pass.Done), "invalid", len(s.Damage))
+		s.opt.Log.Info("all pages were read", "data", bytesize.Format(s.Pass.Done), "invalid", len(s.Damage))
 		s.Pass, s.complete, s.note, s.failure, s.Ended = nil, false, "", "", time.Now().UnixMilli()
 		return nil
 	case s.Pass != nil:
@@ -242,17 +244,10 @@ func (s *Scrubber) step(ctx context.Context) error {
 	case <-s.opt.After(min(idleInterval, cmp.Or(s.opt.Every, idleInterval))):
 	case p := <-s.opt.Server.Complaints():
 		if !s.hear(p) {
-			s.pause(ctx, reportInterval) // every failing query complains
+			poll.Sleep(ctx, reportInterval) // every failing query complains
 		}
 	}
 	return nil
-}
-
-func (s *Scrubber) pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }
 
 func (s *Scrubber) countError(ctx context.Context, err error) {
@@ -268,7 +263,7 @@ func (s *Scrubber) countError(ctx context.Context, err error) {
 			s.failure = fmt.Sprintf("%.300s", err)
 			s.publish()
 		}
-		s.pause(ctx, min(time.Duration(s.errors)*time.Second, time.Minute))
+		poll.Sleep(ctx, min(time.Duration(s.errors)*time.Second, time.Minute))
 	}
 }
 

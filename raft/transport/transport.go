@@ -17,6 +17,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/connlimit"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // Raft and the agent, which decides what a node does, talk to the other nodes over "links": TLS connections that begin
@@ -28,8 +29,7 @@ import (
 // (PROTOCOL 6.2). A link is "held twice" if the watchdog process has a copy of its socket, which then closes only when
 // the whole container is killed.
 //
-// An incarnation is the random id of a node's volume, and a boot is one start of its PID 1. Hello.Reached tells
-// where the sender has last reached other nodes.
+// Hello.Reached tells where the sender has last reached other nodes.
 
 // Transport is all links of one node. Its methods are safe for concurrent use.
 type Transport struct {
@@ -249,10 +249,7 @@ func (t *Transport) acceptLoop() {
 		}
 		if err != nil {
 			t.warnThrottled("accept", "connection not accepted", "err", err)
-			select {
-			case <-t.ctx.Done():
-			case <-time.After(t.opts.BackoffMin):
-			}
+			poll.Sleep(t.ctx, t.opts.BackoffMin)
 			continue
 		}
 		if t.preAuth.Add(c) {

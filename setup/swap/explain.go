@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgquorum/pgquorum/internal/shellword"
 	"github.com/pgquorum/pgquorum/setup/composefile"
 	"github.com/pgquorum/pgquorum/volume/origin"
 )
@@ -28,7 +29,7 @@ func (t Target) loadingNote() lines {
 		return nil
 	}
 	return lines{"Compose does not find that file by itself. Put this line into .env, and leave out any -f from now on:\n\n  COMPOSE_FILE=" +
-		shellWord(t.composeFileValue()) + "\n"}
+		shellword.Quote(t.composeFileValue()) + "\n"}
 }
 
 func (v override) leaveCommand() string {
@@ -41,9 +42,9 @@ func (v override) leaveCommand() string {
 // removeCommand takes the override out of force.
 func (t Target) removeCommand() string {
 	if t.IsListed() {
-		return "echo '" + emptied + "' >" + shellWord(t.Override)
+		return "echo '" + emptied + "' >" + shellword.Quote(t.Override)
 	}
-	return "rm " + shellWord(t.Override)
+	return "rm " + shellword.Quote(t.Override)
 }
 
 // opening begins the explanation on one host.
@@ -132,7 +133,7 @@ func (v override) commonNotes() (l lines) {
 	if v.server.Build != nil && v.builds() {
 		var flags strings.Builder
 		for _, file := range v.files.users() {
-			flags.WriteString(" -f " + shellWord(file))
+			flags.WriteString(" -f " + shellword.Quote(file))
 		}
 		l.addf("That copy has your image as it was last built. To build it: docker compose%s build %s", flags.String(), v.Service)
 	}

@@ -17,7 +17,9 @@ import (
 	"syscall"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/kit"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
@@ -78,7 +80,7 @@ func (n *spaceNeed) check(free uint64) error {
 		return nil
 	}
 	return fmt.Errorf("the only data node keeps its old data beside the new until `pgquorum upgrade --finish`. That needs %s in %s, which has %s free: "+
-		"enlarge that volume, or free %s on it", cluster.ApproxSize(needed), n.path, cluster.ApproxSize(free), cluster.ApproxSize(needed-free))
+		"enlarge that volume, or free %s on it", bytesize.Format(needed), n.path, bytesize.Format(free), bytesize.Format(needed-free))
 }
 
 // measure returns the needs by device.
@@ -241,7 +243,7 @@ func copyInPieces(ctx context.Context, from, to string, mode fs.FileMode, copied
 func (c Copy) MoveExtensionData(upgraded string) error {
 	for _, name := range extensionEntries {
 		from, to := filepath.Join(c.path, name), filepath.Join(upgraded, name)
-		if !exists(from) {
+		if !fsinfo.HasEntry(from) {
 			continue
 		}
 		if err := errors.Join(os.RemoveAll(to), os.Rename(from, to)); err != nil {

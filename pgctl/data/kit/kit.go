@@ -18,6 +18,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // When a user changes the image to a newer major version, the data needs binaries that the container no longer has. So
@@ -37,8 +39,7 @@ type Programs struct {
 
 // Has reports whether the program is among them.
 func (p Programs) Has(program string) bool {
-	_, err := os.Stat(filepath.Join(p.Bin, program))
-	return err == nil
+	return fsinfo.Resolves(filepath.Join(p.Bin, program))
 }
 
 // librariesVar is the dynamic loader's search path.
@@ -135,9 +136,20 @@ func linkMissingLibraries(root string, libraries []string) error {
 	return nil
 }
 
+func fillDir(dir string, fill func(root *os.Root) error) error {
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return err
+	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(fill(root), root.Close())
+}
+
 // writeKit creates a kit: fill writes its files below a temporary root. The complete kit is renamed into place, and
 // replaces the others of its major version. *name is read after fill returns.
-func writeKit(ctx context.Context, state string, major int, name *string, fill func(root string) error) error {
+func writeKit(ctx context.Context, state string, major int, name *string, fill func(root *os.Root) error) error {
 	kits := filepath.Join(state, Dir)
 	if err := durable.Mkdir(kits, 0o700); err != nil {
 		return err
@@ -154,7 +166,7 @@ func writeKit(ctx context.Context, state string, major int, name *string, fill f
 	defer func() { _ = os.RemoveAll(root) }()
 	err = os.RemoveAll(root)
 	if err == nil {
-		err = fill(root)
+		err = fillDir(root, fill)
 	}
 	if err == nil {
 		err = syncTree(ctx, root)
@@ -209,10 +221,8 @@ func lockDir(ctx context.Context, dir *os.File) error {
 		if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB); !errors.Is(err, unix.EWOULDBLOCK) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !poll.Sleep(ctx, 100*time.Millisecond) {
 			return fmt.Errorf("another process writes a kit: %w", ctx.Err())
-		case <-time.After(100 * time.Millisecond):
 		}
 	}
 }

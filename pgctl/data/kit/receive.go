@@ -15,9 +15,8 @@ import (
 	"strings"
 )
 
-// A "kit" is a copy of an older image's Postgres binaries on a node's volume, with which a newer image runs data that
-// is not upgraded yet. A node with an empty volume has none, and could not start what it clones. So it first reads the
-// kit of its source, through an SQL session of the replication role (PROTOCOL 20.2).
+// A node with an empty volume has no kit, and could not start what it clones. So it first reads the kit of its
+// source, through an SQL session of the replication role (PROTOCOL 20.2).
 
 // Link is the path at which other nodes read our kits. The replication role can read only inside the data directory,
 // and both pg_basebackup and pg_rewind exclude pg_stat_tmp.
@@ -51,7 +50,7 @@ func Receive(ctx context.Context, state string, major int, from io.Reader) error
 	if columns, err := r.Peek(2); err != nil || columns[0] == 0xff { // the trailer: no rows
 		return errors.Join(err, ErrNone)
 	}
-	err := writeKit(ctx, state, major, &name, func(root string) error {
+	err := writeKit(ctx, state, major, &name, func(root *os.Root) error {
 		for ctx.Err() == nil {
 			var columns int16
 			if err := binary.Read(r, binary.BigEndian, &columns); err != nil || columns < 0 {
@@ -61,15 +60,14 @@ func Receive(ctx context.Context, state string, major int, from io.Reader) error
 			if err != nil {
 				return err
 			}
-			// The first directory is the kit's name. The path comes from another node, and must not lead out of the
-			// kit.
+			// The first directory is the kit's name. It comes from another node, and the kit is renamed to it.
 			below := strings.TrimPrefix(string(path), Link+"/"+strconv.Itoa(major)+"/")
 			of, file, _ := strings.Cut(below, "/")
-			if !filepath.IsLocal(of) || !filepath.IsLocal(file) {
+			if !filepath.IsLocal(of) {
 				return fmt.Errorf("it has a file %q", path)
 			}
 			name = of
-			if err := createFile(filepath.Join(root, file), copyField(r)); err != nil {
+			if err := createFile(root, file, copyField(r)); err != nil {
 				return err
 			}
 		}

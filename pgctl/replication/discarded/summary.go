@@ -13,11 +13,11 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 )
 
 // When a node has WAL that the cluster went on without, a rewind or a clone discards the commits in it. A Summary tells
-// operators what those were. It is stored beside the saved WAL and rows, so that it outlives a restart. An epoch is the
-// reign of one primary.
+// operators what those were. It is stored beside the saved WAL and rows, so that it outlives a restart.
 
 // Fork is where a node's history diverges from the cluster's.
 type Fork struct {
@@ -59,8 +59,7 @@ const fileName = "discarded.json"
 
 // Saved reports whether there is a summary in its directory.
 func (s Summary) Saved() bool {
-	_, err := os.Lstat(filepath.Join(s.Dir, fileName))
-	return err == nil
+	return fsinfo.HasEntry(filepath.Join(s.Dir, fileName))
 }
 
 // Save writes a summary into its directory.

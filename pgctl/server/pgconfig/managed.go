@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/fswatch"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/data/hacleanup"
@@ -34,8 +35,8 @@ import (
 // are applied once they are in the file, but verified only once a new session has shown them. A primary admits no
 // client before that (PROTOCOL 5.7.e).
 //
-// The gate is the part of pg_hba.conf that keeps clients out during a promotion. Corrections override values of the
-// user's with which a cluster cannot work, and tuned values are defaults that fit the container's size.
+// Corrections override values of the user's with which a cluster cannot work, and tuned values are defaults that fit
+// the container's size.
 
 // Settings are the managed settings that change while the cluster runs.
 type Settings struct {
@@ -227,7 +228,7 @@ func (m *Manager) mainParams(user map[string]string, overrides []guc.Setting) co
 		Disk: space.Size, HostNetwork: hostNetwork(), Tuned: m.tuned(), Feedback: m.StandbyFeedback,
 		// The substitute has the last good settings, while Postgres fails with the user's.
 		UserFile: cmp.Or(m.lastGood().substitute(), m.userConf()), ManagedFile: m.confFile("managed.conf"), User: user,
-		Cert: m.certFile("server.crt"), Key: m.certFile("server.key"), CertInData: exists(m.dataFile("server.crt")),
+		Cert: m.certFile("server.crt"), Key: m.certFile("server.key"), CertInData: fsinfo.HasEntry(m.dataFile("server.crt")),
 		CommandLine: slices.Concat(m.locationOverrides(user), m.Args.Settings, overrides), Environment: upstream.Settings(m.Env),
 	}
 }

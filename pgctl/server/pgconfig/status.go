@@ -13,7 +13,9 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/poll"
+	"github.com/pgquorum/pgquorum/internal/textfile"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
 	"github.com/pgquorum/pgquorum/pgformat/confsync"
 	"github.com/pgquorum/pgquorum/pgformat/guc"
@@ -104,7 +106,7 @@ func (m *Manager) readRunningSettings(ctx context.Context, s Postmaster) error {
 	r.server, r.pending, r.fromFile, r.limits, r.required = s, map[string]string{}, map[string]bool{}, map[string]int{}, c.Limits
 	r.major = s.Major
 	// The elected node reports as the primary: nothing else would make it look again after its promotion.
-	r.recovery = exists(m.dataFile("standby.signal")) && !m.config.cluster.Load().Primary
+	r.recovery = fsinfo.HasEntry(m.dataFile("standby.signal")) && !m.config.cluster.Load().Primary
 	for _, f := range out {
 		if _, isLimit := c.Limits[f[0]]; isLimit {
 			r.limits[f[0]] = int(parseUint(f[1]))
@@ -223,7 +225,7 @@ func (m *Manager) updateConfigStatus() {
 		// OwnIncludes means that included files are not replicated yet. given is the text without them, and inForce
 		// with.
 		if files.OwnIncludes { // as the older nodes report it
-			text = strings.TrimPrefix(rules.given, confsync.BOM)
+			text = textfile.Decode(rules.given)
 		}
 		if shown := cluster.ShownFile(confsync.ToText(text)); shown != cluster.ShownFile(r.Base[file.Key("")]) {
 			s.Own[string(file)] = shown

@@ -20,6 +20,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/fswatch"
 	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 	"github.com/pgquorum/pgquorum/pgformat/confsync"
@@ -36,7 +37,7 @@ import (
 //  4. Update the status. The agent, which is the node's state machine, sends it and the proposal to the cluster.
 //
 // In the record, Base is the cluster's configuration at that version, Seen the accepted values of the files, and
-// Refused the last edit that was taken back. Node is the incarnation, the id of the volume that wrote it: a record with
+// Refused the last edit that was taken back. Node is the incarnation that wrote it: a record with
 // another has come with a clone. m.fallback is the state of the return to the last good files (lastgood.go).
 
 // configSync keeps the user's configuration files in step with the cluster's configuration (PROTOCOL 21).
@@ -398,7 +399,7 @@ func (m *Manager) writeUserFiles(files *confsync.Files) error {
 
 // makeDirs durably creates the directory of an included file.
 func makeDirs(dir string) error {
-	if exists(dir) {
+	if fsinfo.HasEntry(dir) {
 		return nil
 	}
 	return cmp.Or(makeDirs(filepath.Dir(dir)), os.Mkdir(dir, 0o700), durable.SyncDir(filepath.Dir(dir)))

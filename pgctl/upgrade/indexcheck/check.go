@@ -14,6 +14,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/data/collate"
 	"github.com/pgquorum/pgquorum/pgctl/upgrade/versions"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
@@ -29,7 +30,7 @@ import (
 //     does that for it.
 //  3. Once all are in order on the primary, it records its own versions and removes the marker.
 //
-// An epoch is the reign of one primary. Job.Epoch is zero on a standby, and so also tells the two roles apart.
+// Job.Epoch is zero on a standby, and so also tells the two roles apart.
 
 // Params is what Check needs.
 type Params struct {
@@ -347,10 +348,7 @@ func (c *check) verify(ctx context.Context, schema string, i index, v *Verdict) 
 		c.failed = true
 		return false, nil
 	}
-	select {
-	case <-time.After(time.Since(began)):
-	case <-ctx.Done():
-	}
+	poll.Sleep(ctx, time.Since(began))
 	return true, nil
 }
 
