@@ -67,6 +67,7 @@
 //
 //	postgres.go            polls and exits of Postgres                  postgresHistory
 //	datadir.go             the data directory and its end of WAL        dataDirState
+//	inplace.go             data that has changed under a node in place
 //	continuity.go          WAL that was reset, or has lost its end      continuity
 //	attach.go              may a standby follow this upstream?          upstream
 //	upstream.go            sets and watches a standby's upstream        upstream

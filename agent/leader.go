@@ -255,6 +255,7 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 		Backoff: cluster.NextBackoff(l.attempts - 1),
 		Doubt:   m.allowance(),
 		Degrade: m.opt.Degrade,
+		InPlace: m.opt.InPlace,
 
 		LeaderAge:  m.now - l.since,
 		PhaseAge:   m.now - max(m.phaseAt, l.since),

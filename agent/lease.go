@@ -64,6 +64,9 @@ func (m *Machine) maintainLease() {
 	if m.mayServe() && m.renewalDue() {
 		m.renewLease()
 	}
+	if m.opt.InPlace { // no other primary can be elected, so the lease never ends (PROTOCOL 27.4)
+		return
+	}
 	if m.suspended() { // the deadline stays in the past, or the watchdog would continue Postgres
 		m.endSuspension()
 		return
@@ -148,7 +151,7 @@ func (m *Machine) leaseEnds() time.Duration {
 // leaseValid reports whether this node holds a lease, with enough time left to suspend Postgres before it ends.
 func (m *Machine) leaseValid() bool {
 	ends := m.leaseEnds()
-	return m.mayServe() && ends != 0 && m.now < ends-cluster.KillMargin
+	return m.mayServe() && ends != 0 && (m.now < ends-cluster.KillMargin || m.opt.InPlace)
 }
 
 // confirmVoters tells raft's log that a majority of the newest voters has granted the lease. Only then may the voters
@@ -167,9 +170,10 @@ func (m *Machine) confirmVoters() {
 // and that task waits for the watchdog's answer (PROTOCOL 4.5.c).
 func (m *Machine) armWatchdog() { m.setDeadline(m.leaseEnds() - cluster.KillMargin) }
 
-// setDeadline tells the watchdog a deadline that has changed. Zero disarms it.
+// setDeadline tells the watchdog a deadline that has changed. Zero disarms it. A node in place has none, because
+// no other primary can be elected (PROTOCOL 27.4).
 func (m *Machine) setDeadline(at time.Duration) {
-	if at != m.watchdog.deadline {
+	if at != m.watchdog.deadline && !m.opt.InPlace {
 		m.watchdog.deadline = at
 		m.emit(Deadline{At: at})
 	}

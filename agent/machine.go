@@ -43,6 +43,7 @@ type Options struct {
 	StopSmart   bool           // a planned stop gives sessions time to end by themselves
 	Rejoin      cluster.Rejoin // whether it may be rewound or cloned
 	Archive     bool           // this node keeps WAL for the backups
+	InPlace     bool           // the node runs in the place of a single server: see inplace.go
 
 	KeepSlowPrimary bool // a primary with a slow disk or network does not hand over (PROTOCOL 26.6)
 

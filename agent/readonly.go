@@ -54,7 +54,7 @@ func (m *Machine) decideReadOnly() {
 		}
 		return
 	}
-	if !m.tryRepeat("weigh", statusInterval) {
+	if m.opt.InPlace || !m.tryRepeat("weigh", statusInterval) {
 		return
 	}
 	d := cluster.Decide(cluster.WritesTable(), m.writesView())

@@ -61,6 +61,10 @@ func (m *Machine) followNodeTable() {
 	}
 	m.decision = nodeDecision{d.Outcome, d.Rule}
 	m.recordTrouble(d.Outcome)
+	if m.opt.InPlace && outdatesState(m.st, d.Outcome) {
+		m.exit(ExitOutdatedState)
+		return
+	}
 	if d.Outcome.Act == cluster.ActFence {
 		m.fence()
 		return

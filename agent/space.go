@@ -57,7 +57,7 @@ func (m *Machine) onSpaceSeen(seen cluster.Space) {
 	s.samples = append(s.samples, spaceSample{m.now, seen})
 	s.Space = seen.Since(s.samples[0].Space)
 	s.pressure = s.Pressure(s.pressure)
-	if s.Known && !s.loggedNoBallast {
+	if s.Known && !s.loggedNoBallast && !m.opt.InPlace {
 		s.loggedNoBallast = true
 		if why := s.NoBallastReason(); why != "" {
 			m.logInfo("no ballast: " + why)
@@ -92,7 +92,7 @@ func (m *Machine) addSpaceStatus(s *cluster.Status) {
 func (m *Machine) makeBallast() {
 	healthy := m.node.serving || (m.following() && m.pg.Streaming)
 	busy := m.tasks.foreground != nil || m.tasks.inBackground(TaskMakeBallast)
-	if !healthy || busy || !m.space.ShouldCreateBallast() {
+	if m.opt.InPlace || !healthy || busy || !m.space.ShouldCreateBallast() {
 		return
 	}
 	if m.tryRepeatSince(&m.space.ballastTriedAt, ballastInterval) {

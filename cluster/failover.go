@@ -46,6 +46,7 @@ type LeaderView struct {
 	Degrade  time.Duration // PGQUORUM_DEGRADE: how long to wait with too few standbys; zero: forever
 	ShortFor time.Duration // how long LacksSyncStandbys has been true
 
+	InPlace bool // the leader is a node in place, and so the only member (PROTOCOL 27)
 	// Doubt is added to timeouts while this leader's own timers run late. On an overloaded machine, a peer's silence may
 	// only mean that the leader has not read its messages yet (PROTOCOL 5.10).
 	Doubt time.Duration
@@ -130,6 +131,11 @@ var inhibitRules = []Rule[LeaderView, LeaderOutcome]{
 		func(v *LeaderView) LeaderOutcome {
 			return wait(fmt.Sprintf("waiting for the data of %s, the founder", v.State.NameOf(v.State.Founder)))
 		},
+	},
+	{
+		"F305", "27.4", "a node in place has no other to take over, so no timeout ends its epoch",
+		func(v *LeaderView) bool { return v.InPlace && v.suspectsPrimary() },
+		func(*LeaderView) LeaderOutcome { return LeaderOutcome{} },
 	},
 	{
 		"F310", "5.1.g", "a paused cluster records the cause and waits",

@@ -19,6 +19,7 @@ type ProblemCode string
 const (
 	ProblemUnclassified   ProblemCode = "unclassified" // from an older node, which reports only a text
 	ProblemNoPrimary      ProblemCode = "no_primary"
+	ProblemPlain          ProblemCode = "plain_server"
 	ProblemBackupWindow   ProblemCode = "backup_window_shortened"
 	ProblemNotRedundant   ProblemCode = "not_redundant"
 	ProblemCommitsWait    ProblemCode = "commits_wait"

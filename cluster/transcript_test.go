@@ -329,6 +329,8 @@ func (l *transcript) leader(d *datadriven.TestData) string {
 			l.v.RestartAge = l.dur(a)
 		case "stuck":
 			l.v.StuckFor = l.dur(a)
+		case "in_place":
+			v.InPlace = true
 		case "doubt":
 			l.v.Doubt = l.dur(a)
 		case "backoff":

@@ -29,6 +29,7 @@ type View struct {
 	Project     string // of Compose; empty: unknown
 
 	Forming string // what the node waits for before it is part of a cluster
+	Plain   bool   // Postgres runs as it would without pgquorum, and Forming says why (PROTOCOL 27.6)
 	Aside   bool   // it takes no part in a bootstrap until an operator decides about its volume
 
 	Followers       []Follower         // the nodes of a standby cluster, which follows another site; sorted by name

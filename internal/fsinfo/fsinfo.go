@@ -35,3 +35,10 @@ func SpaceAt(path string) (Space, error) {
 	block := max(st.Frsize, 1) // the unit of the counts; Bsize is only the best size for I/O, and may be far larger
 	return Space{Size: int64(st.Blocks) * block, Free: int64(st.Bavail) * block, Inodes: st.Files, FreeInodes: st.Ffree}, nil
 }
+
+// Same reports whether two paths lead to one file.
+func Same(a, b string) bool {
+	x, errA := os.Stat(a)
+	y, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(x, y)
+}

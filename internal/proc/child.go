@@ -9,6 +9,7 @@ import (
 	"os"
 	"sync"
 	"syscall"
+	"time"
 )
 
 // Exit is the exit status of a process.
@@ -63,6 +64,26 @@ type Child struct {
 	// mu is held while the process is reaped or signalled, so that no signal goes to a PID that has been reused.
 	mu     sync.Mutex
 	reaped bool
+}
+
+// watchInterval is how late the exit of a process is noticed that is not our child.
+const watchInterval = 50 * time.Millisecond
+
+// Watch returns a Child for a process that another one has started. Its exit status stays unknown.
+func Watch(pid int, name string) *Child {
+	c := &Child{pid: pid, name: name, ended: make(chan struct{}), done: make(chan struct{})}
+	go func() {
+		for !errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) {
+			time.Sleep(watchInterval)
+		}
+		c.mu.Lock()
+		c.reaped = true
+		c.mu.Unlock()
+		c.exit = newExit(nil, syscall.ECHILD)
+		close(c.ended)
+		close(c.done)
+	}()
+	return c
 }
 
 // Pid is the process id. Once Done is closed it may belong to another process.

@@ -39,6 +39,13 @@ type Process struct {
 // capability to be read.
 func (p Process) Comm() string { return string(bytes.TrimRight(p.comm[:], "\x00")) }
 
+// IsPostgres reports whether the process is one of a server. It goes by the name, because nothing else of another user's
+// process is readable without a capability.
+func (p Process) IsPostgres() bool {
+	name := p.Comm()
+	return name == "postgres" || name == "postmaster" || strings.HasPrefix(name, ".postgres") // a nix wrapper's
+}
+
 // Dead reports whether the process only waits to be reaped. A thread group leader can be a zombie while its other
 // threads still exit, hence the thread count.
 func (p Process) Dead() bool {

@@ -24,11 +24,20 @@ type Args struct {
 // ParseArgs parses the server's arguments, and rejects those that a cluster member cannot run with. An allowed managed
 // setting only repeats the managed file, and is dropped.
 func ParseArgs(args []string) (Args, error) {
-	var out Args
 	for _, o := range guc.Options(args) {
 		if why, _ := o.Refused(); why != "" {
 			return Args{}, fmt.Errorf("read server arguments: %s: %s", o.Form, why)
 		}
+	}
+	// Read-only can only be off here, the default. On the command line that would override PROTOCOL 12.11.
+	return sortArgs(args, func(name string) bool { return !guc.IsManaged(name) && name != guc.ReadOnly }), nil
+}
+
+// ArgsInPlace parses the arguments of a node in place, which passes every setting on.
+func ArgsInPlace(args []string) Args { return sortArgs(args, func(string) bool { return true }) }
+
+func sortArgs(args []string, keeps func(name string) bool) (out Args) {
+	for _, o := range guc.Options(args) {
 		switch {
 		case o.Name == "config_file":
 			out.ConfigFile = o.Value
@@ -38,13 +47,12 @@ func ParseArgs(args []string) (Args, error) {
 			out.IdentFile = o.Value
 		case o.Name == "data_directory":
 			out.DataDir = o.Value
-		case o.Name == guc.ReadOnly: // off, the default; on the command line it would override read-only mode (PROTOCOL 12.11)
-		case !guc.IsManaged(o.Name):
+		case keeps(o.Name):
 			out.Keep = append(out.Keep, o.Args()...)
 			if o.Name != "" {
 				out.Settings = append(out.Settings, o.Setting)
 			}
 		}
 	}
-	return out, nil
+	return out
 }

@@ -83,6 +83,19 @@ func Managed(p ManagedParams) (string, error) {
 		{"wal_log_hints", "on"},
 		{"fsync", "on"},
 		{"full_page_writes", "on"},
+	}
+	for _, l := range slices.Concat(lines, recoverySettings(p), conditionalSettings(p)) {
+		b.WriteString(Line(l[0], l[1]))
+	}
+	for _, s := range p.Extra {
+		b.WriteString(Line(s.Name, s.Value))
+	}
+	return b.String(), nil
+}
+
+// recoverySettings leave it to pgquorum where WAL comes from, and how far it is replayed.
+func recoverySettings(p ManagedParams) [][2]string {
+	return [][2]string{
 		{"recovery_target_timeline", "latest"},
 		{"recovery_target", ""},
 		{"recovery_target_name", ""},
@@ -95,13 +108,6 @@ func Managed(p ManagedParams) (string, error) {
 		{"primary_conninfo", ConnInfo},
 		{"primary_slot_name", p.SlotName},
 	}
-	for _, l := range append(lines, conditionalSettings(p)...) {
-		b.WriteString(Line(l[0], l[1]))
-	}
-	for _, s := range p.Extra {
-		b.WriteString(Line(s.Name, s.Value))
-	}
-	return b.String(), nil
 }
 
 // conditionalSettings returns the managed settings that depend on the version, the node's role or the user's values.

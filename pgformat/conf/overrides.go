@@ -71,14 +71,19 @@ func Corrections(user map[string]string, socketDir string) (out []Correction) {
 	if v := user["ssl_max_protocol_version"]; strings.EqualFold(v, "TLSv1") || strings.EqualFold(v, "TLSv1.1") {
 		correct("ssl_max_protocol_version", "TLSv1.2", "standbys accept no older version")
 	}
-	const socket = "pgquorum logs in through the first socket, which has to be a file that it may write"
+	return append(out, socketCorrections(user, socketDir)...)
+}
+
+// socketCorrections are the overrides that pgquorum's own sessions need.
+func socketCorrections(user map[string]string, socketDir string) (out []Correction) {
+	const why = "pgquorum logs in through the first socket, which has to be a file that it may write"
 	if list, set := user["unix_socket_directories"]; set {
 		if usable := socketFirst(list, socketDir); usable != list {
-			correct("unix_socket_directories", usable, socket)
+			out = append(out, Correction{guc.Setting{Name: "unix_socket_directories", Value: usable}, why})
 		}
 	}
 	if mode, ok := guc.Int(user["unix_socket_permissions"]); ok && mode&0o200 == 0 {
-		correct("unix_socket_permissions", fmt.Sprintf("%#o", mode|0o700), socket)
+		out = append(out, Correction{guc.Setting{Name: "unix_socket_permissions", Value: fmt.Sprintf("%#o", mode|0o700)}, why})
 	}
 	return out
 }
@@ -133,11 +138,15 @@ func presetLimit(major int, name string) int {
 // LimitOn is the value that a primary of a major version takes for a limit that postgresql.conf sets to value, or that
 // is not set.
 func LimitOn(major int, name, value string) int {
-	n, ok := guc.Int(value)
-	if !ok {
-		n = presetLimit(major, name)
+	return max(LimitAlone(major, name, value), limits[name].least)
+}
+
+// LimitAlone is LimitOn for a server that has no standbys of ours.
+func LimitAlone(major int, name, value string) int {
+	if n, ok := guc.Int(value); ok {
+		return n
 	}
-	return max(n, limits[name].least)
+	return presetLimit(major, name)
 }
 
 // minWALSenders is enough for the eight standbys of the largest cluster, plus clones and backups. Do not raise it: a

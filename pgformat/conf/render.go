@@ -44,7 +44,7 @@ func Main(p MainParams) string {
 	for _, s := range slices.Concat([][2]string{
 		{"listen_addresses", "*"},
 		{"wal_receiver_status_interval", "1s"},
-		{"wal_keep_size", walKeepSize(p.Disk)},
+		{"wal_keep_size", megabytes(walKeepSize(p.Disk))},
 		{"authentication_timeout", "5s"}, // an idle unauthenticated client holds a connection slot this long
 	}, tcpDefaults) {
 		b.WriteString(Line(s[0], s[1]))
@@ -58,32 +58,49 @@ func Main(p MainParams) string {
 	if p.HostNetwork { // otherwise pg_cron logs in at localhost without a password
 		b.WriteString(Line("cron.use_background_workers", "on"))
 	}
-	for _, n := range slices.Sorted(maps.Keys(p.Environment)) {
-		b.WriteString(Line(n, p.Environment[n]))
-	}
-	b.WriteString(tlsLines(p))
-	if p.UserFile != "" {
-		b.WriteString("\n# Yours.\ninclude " + Quote(p.UserFile) + "\n")
-	}
+	b.WriteString(environmentLines(p) + tlsLines(p) + userLines(p))
 	if limit := maxWALSize(p.Disk); limit != "" && (p.User["max_wal_size"] == "" || p.User["max_wal_size"] == "1GB") { // initdb writes 1GB into the user's file
 		b.WriteString("\n# The volume is small. Any value but 1GB wins over this one.\n" + Line("max_wal_size", limit))
 	}
-	if tuned := TunedFor(p.Tuned, p.User); len(tuned) > 0 {
-		b.WriteString("\n# PGQUORUM_TUNE. Any value but initdb's wins over these.\n")
-		for _, s := range tuned {
-			b.WriteString(Line(s.Name, s.Value))
-		}
+	b.WriteString(tunedLines(p) + "\n# What failover depends on.\ninclude " + Quote(p.ManagedFile) + "\n" + commandLines(p))
+	return b.String()
+}
+
+func environmentLines(p MainParams) (text string) {
+	for _, n := range slices.Sorted(maps.Keys(p.Environment)) {
+		text += Line(n, p.Environment[n])
 	}
-	b.WriteString("\n# What failover depends on.\ninclude " + Quote(p.ManagedFile) + "\n")
+	return text
+}
+
+func userLines(p MainParams) string {
+	if p.UserFile == "" {
+		return ""
+	}
+	return "\n# Yours.\ninclude " + Quote(p.UserFile) + "\n"
+}
+
+func tunedLines(p MainParams) (text string) {
+	tuned := TunedFor(p.Tuned, p.User)
+	if len(tuned) > 0 {
+		text = "\n# PGQUORUM_TUNE. Any value but initdb's wins over these.\n"
+	}
+	for _, s := range tuned {
+		text += Line(s.Name, s.Value)
+	}
+	return text
+}
+
+func commandLines(p MainParams) (text string) {
 	if len(p.CommandLine) > 0 {
-		b.WriteString("\n# As on the command line.\n")
+		text = "\n# As on the command line.\n"
 	}
 	for _, s := range p.CommandLine {
 		if strings.Count(s.Name, ".") < 2 { // a file cannot hold a name such as app.settings.jwt_secret
-			b.WriteString(Line(s.Name, s.Value))
+			text += Line(s.Name, s.Value)
 		}
 	}
-	return b.String()
+	return text
 }
 
 // TunedFor returns the tuned settings that the user has not set. initdb writes its shared_buffers into the user's file.
@@ -94,13 +111,16 @@ func TunedFor(tuned []guc.Setting, user map[string]string) []guc.Setting {
 }
 
 // walKeepSize is the default wal_keep_size, reduced on a small volume.
-func walKeepSize(disk uint64) string {
-	const limit = 512
-	if mb := disk >> 24; disk != 0 && mb < limit { // a sixteenth
-		return strconv.FormatUint(mb, 10) + "MB"
+func walKeepSize(disk uint64) uint64 {
+	const limit = 512 << 20
+	if disk == 0 {
+		return limit
 	}
-	return strconv.Itoa(limit) + "MB"
+	return min(disk/16, limit)
 }
+
+// megabytes is the value of a setting for a number of bytes.
+func megabytes(bytes uint64) string { return strconv.FormatUint(bytes>>20, 10) + "MB" }
 
 // maxWALSize is max_wal_size for a small volume, a tenth of its size, or "" for the default of 1 GB. Postgres recycles
 // that much WAL, and frees none of it in read-only mode (PROTOCOL 12.11).

@@ -35,7 +35,7 @@ type Holder interface {
 // Options configure a Transport. Zero durations mean the defaults.
 type Options struct {
 	Self   cluster.NodeName
-	Listen string        // host:port to listen on
+	Listen string        // host:port to listen on; empty: the node never has a peer
 	Peers  func() []Peer // asked every second and at PeersChanged; our own name in it is skipped
 
 	// OtherAddresses, if set, is asked before each dial. last is where the peer was reached last, or empty. The hints are

@@ -63,18 +63,22 @@ func New(o Options) (*Transport, error) {
 	if err := o.applyDefaults(); err != nil {
 		return nil, err
 	}
-	ln, err := (&net.ListenConfig{}).Listen(context.Background(), "tcp", o.Listen)
-	if err != nil {
-		return nil, fmt.Errorf("start transport: %w", err)
-	}
 	t := &Transport{
-		opts: o, listener: ln,
+		opts:        o,
 		peersDue:    make(chan struct{}, 1),
 		preAuth:     connlimit.New(maxHandshakes),
 		logThrottle: throttle{last: map[string]time.Time{}},
 		unreached:   map[cluster.NodeName]failedDial{},
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
+	if o.Listen == "" {
+		return t, nil
+	}
+	var err error
+	if t.listener, err = (&net.ListenConfig{}).Listen(t.ctx, "tcp", o.Listen); err != nil {
+		t.cancel()
+		return nil, fmt.Errorf("start transport: %w", err)
+	}
 	t.wg.Add(3)
 	go t.acceptLoop()
 	go t.reconcileDialers()
@@ -223,6 +227,9 @@ func (t *Transport) Close(goodbye bool) error {
 		}
 	}
 	t.cancel()
+	if t.listener == nil {
+		return nil
+	}
 	err := t.listener.Close()
 	t.wg.Wait()
 	if err != nil {
