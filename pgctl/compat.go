@@ -68,7 +68,7 @@ func (p *Postgres) CompareVersions(ctx context.Context, job indexcheck.Job, prog
 		return found, indexcheck.Result{}, err
 	}
 	indexes, err := indexcheck.Check(ctx, indexcheck.Params{
-		Ask: p.queryDatabase, File: filepath.Join(p.opt.StateDir, "sorted.json"), Role: conf.QuoteIdent(p.opt.ReplUser), Tell: progress, Job: job,
+		Ask: p.queryDatabase, File: filepath.Join(p.opt.StateDir, "sorted.json"), Role: p.markedRole(conf.QuoteIdent(p.opt.ReplUser)), Tell: progress, Job: job,
 	}, &found)
 	indexes.Stale, indexes.Withdrawn, indexes.Obstacle = stale.InUse, stale.Withdrawn, stale.Obstacle
 	return found, indexes, err

@@ -24,8 +24,8 @@ func (p *Postgres) newConfig(args conf.Args) *pgconfig.Manager {
 		DataDir: o.DataDir, Dir: p.confDir(), RunDir: o.RunDir, Args: args, Env: o.Env, OSUser: o.OSUser, Tuned: o.Tuned, Tune: o.Tune,
 		Node: o.Node, Incarnation: o.Incarnation, ReplUser: o.ReplUser, ReplTLS: o.ReplTLS, ReplFrom: o.ReplFrom, OwnSessions: int(poolSize),
 		Linked: o.Linked, BorrowedRole: p.borrowedRole, Certificate: func() pgconfig.Certificate { return p.creds().certificate() },
-		Perimeter: o.Perimeter,
-		Space:     p.Space, Doubt: p.doubt, LoginTimeout: p.loginTimeout, Save: p.writer.save, Log: o.Log, Ending: &p.ending, StandbyFeedback: o.StandbyFeedback,
+		Perimeter: o.Perimeter, InPlace: o.InPlace,
+		Space: p.Space, Doubt: p.doubt, LoginTimeout: p.loginTimeout, Save: p.writer.save, Log: o.Log, Ending: &p.ending, StandbyFeedback: o.StandbyFeedback,
 	})
 }
 

@@ -7,7 +7,8 @@
 //
 //   - Process: start.go, stop.go, idlestop.go, server*.go, exit.go, foreign.go (another postmaster on our data).
 //   - Failover: fence.go, promote.go, timeline.go, syncrep.go, commitprobe.go, warmup.go.
-//   - Configuration: config.go and configserver.go connect internal/pgconfig, which also has the gate. files.go writes files.
+//   - Configuration: config.go and configserver.go connect package pgconfig, which also has the gate. files.go writes files.
+//   - A node in place: inplace*.go.
 //   - Logins: trust.go, roles.go, borrowedrole.go, passwords*.go.
 //   - Replication: replication.go, slots.go, logical*.go, subscriptions.go, commitdefaults.go, walarchive.go, follow.go (a standby cluster).
 //   - Monitoring: status.go, diagnose.go, damage.go, writequeue.go (is the disk busy or hung?), and compat.go with

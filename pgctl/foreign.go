@@ -26,7 +26,7 @@ const foreignWriteMarker = "pgquorum.usurped"
 
 const postmasterOpts = "postmaster.opts"
 
-// memberCommandLine matches the command line of every server that a member starts: see fileArgs.
+// memberCommandLine matches the command line of every server that a member starts: see pgconfig.Manager.FileArgs.
 var memberCommandLine = regexp.MustCompile(`"config_file=[^"]*/pg/postgresql\.conf" "-c" "hba_file=[^"]*/pg/pg_hba\.conf"`)
 
 // KillIfForeignPostmaster kills Postgres if another postmaster was started on the same data directory, and reports
@@ -66,6 +66,9 @@ func (p *Postgres) checkNoForeignPostmaster() error {
 // startedExternally reports whether the last server on the data was not ours, going by postmaster.opts. Clones and new
 // data directories have no such file. A truncated one proves nothing: the machine lost power.
 func (p *Postgres) startedExternally() (bool, error) {
+	if p.opt.InPlace != nil { // the data is the user's to run at any time
+		return false, nil
+	}
 	line, err := os.ReadFile(p.dataFile(postmasterOpts))
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil

@@ -14,7 +14,7 @@ func TestStartedExternally(t *testing.T) {
 	dir := t.TempDir()
 	p := &Postgres{opt: Options{DataDir: dir, StateDir: "/my/state"}}
 	bin := `/usr/lib/postgresql/18/bin/postgres "`
-	own := bin + strings.Join(p.fileArgs(), `" "`) + "\"\n"
+	own := bin + strings.Join(p.config.FileArgs(), `" "`) + "\"\n"
 	for line, want := range map[string]bool{
 		"": false, own: false, bin[:len(bin)-2] + "\n": true, bin + "-c\" \"config_file=/etc/pgquorum/postgresql.conf\"\n": true, bin: false,
 	} {
@@ -30,7 +30,7 @@ func TestStartedExternally(t *testing.T) {
 // TestNoStartBesideAnotherServer: that is known from the files alone, so also after a restart of this node.
 func TestNoStartBesideAnotherServer(t *testing.T) {
 	p := &Postgres{opt: Options{DataDir: t.TempDir(), StateDir: "/my/state"}}
-	own, other := `postgres "`+strings.Join(p.fileArgs(), `" "`)+"\"\n", "postgres\n"
+	own, other := `postgres "`+strings.Join(p.config.FileArgs(), `" "`)+"\"\n", "postgres\n"
 	for _, c := range []struct {
 		note, pid string
 		alone     bool

@@ -56,17 +56,10 @@ func (p *Postgres) MaintainLogicalSlots(ctx context.Context, c LogicalSlotSpec) 
 }
 
 func (p *Postgres) maintainLogicalSlots(ctx context.Context, c LogicalSlotSpec) (out LogicalSlotStatus, err error) {
-	rows, err := p.queryPeriodic(ctx, forMonitoring, slots.LogicalSQL, "SHOW wal_level")
+	have, err := p.listLogicalSlots(ctx, &out)
 	if err != nil {
 		return out, err
 	}
-	level := rows[1][0][0]
-	out.Decoding = conf.AllowsLogicalSlots(p.major(), level)
-	var have []slots.Logical
-	for _, r := range rows[0] {
-		have = append(have, slots.ParseLogical(r))
-	}
-	out.Dormant = out.Decoding && level != "logical" && !slices.ContainsFunc(have, func(s slots.Logical) bool { return s.Lost == "" })
 	if c.Primary {
 		err = p.maintainPrimarySlots(ctx, c, have, &out)
 		return out, err
@@ -90,6 +83,21 @@ func (p *Postgres) maintainLogicalSlots(ctx context.Context, c LogicalSlotSpec) 
 		err = p.wakeSlotSync(ctx)
 	}
 	return out, errors.Join(err, p.releaseSlotXmin(ctx, 0))
+}
+
+// listLogicalSlots also notes in out whether there can be any.
+func (p *Postgres) listLogicalSlots(ctx context.Context, out *LogicalSlotStatus) (have []slots.Logical, err error) {
+	rows, err := p.queryPeriodic(ctx, forMonitoring, slots.LogicalSQL, "SHOW wal_level")
+	if err != nil {
+		return nil, err
+	}
+	for _, r := range rows[0] {
+		have = append(have, slots.ParseLogical(r))
+	}
+	level := rows[1][0][0]
+	out.Decoding = conf.AllowsLogicalSlots(p.major(), level)
+	out.Dormant = out.Decoding && level != "logical" && !slices.ContainsFunc(have, func(s slots.Logical) bool { return s.Lost == "" })
+	return have, nil
 }
 
 // maintainPrimarySlots is the primary's part. It adds what it finds to out.

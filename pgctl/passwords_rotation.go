@@ -6,9 +6,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 
 	"github.com/pgquorum/pgquorum/internal/fsinfo"
+	"github.com/pgquorum/pgquorum/internal/proc"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
@@ -32,6 +34,10 @@ type keyState struct {
 
 // localPassword is the password that the local role most likely has.
 func (p *Postgres) localPassword() Secret {
+	if p.opt.InPlace != nil { // the user's rules may ask for it
+		line, _, _ := strings.Cut(proc.Getenv(p.opt.Env, "POSTGRES_PASSWORD"), "\n") // initdb has read no more
+		return Secret(strings.TrimRight(line, "\r"))
+	}
 	if seen := p.keys.local.Load(); seen != nil {
 		return *seen
 	}

@@ -78,6 +78,9 @@ type Options struct {
 	Env        []string // the user's environment, with the HOME of OSUser; Postgres gets a part of it
 	OSUser     string   // the name of the OS user that runs Postgres; empty: the UID has none
 
+	// InPlace is set for a node in the place of a single server: see inplace.go. Default: a member like any other.
+	InPlace *pgconfig.InPlace
+
 	// StandbyFeedback makes hot_standby_feedback default to on.
 	StandbyFeedback bool
 	// ManualReindex leaves the indexes that standbys lack in use on a new primary, until an operator has them rebuilt.
@@ -182,6 +185,9 @@ func New(opt Options) (*Postgres, error) {
 		return nil, errors.New("set up postgres: a required option is missing")
 	}
 	args, err := conf.ParseArgs(opt.ServerArgs)
+	if opt.InPlace != nil {
+		args, err = conf.ArgsInPlace(opt.ServerArgs), nil
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -17,7 +17,7 @@ import (
 // upgrade.
 
 // restoreDir is where a backup is restored while the cluster runs (PROTOCOL 25.2).
-func (p *Postgres) restoreDir() string { return p.opt.DataDir + ".restore" }
+func (p *Postgres) restoreDir() string { return p.dir.Sibling("restore") }
 
 // RestoreSite is the place beside the data directory into which another process restores a backup.
 type RestoreSite struct{ p *Postgres }
@@ -29,7 +29,12 @@ func RestoreSiteOf(p *Postgres) RestoreSite { return RestoreSite{p} }
 func (s RestoreSite) Env() []string { return s.p.envWithUserName() }
 
 // RoleSQL lets this node log in to data from before a rotation of the keys.
-func (s RestoreSite) RoleSQL() string { return s.p.localRoleSQL() }
+func (s RestoreSite) RoleSQL() string {
+	if s.p.opt.InPlace != nil { // it has no role
+		return "SELECT\n"
+	}
+	return s.p.localRoleSQL()
+}
 
 // Fill deletes the alternate data directory, and has restore fill an empty one. That becomes the alternate, as the data of
 // target. After an error, or with an empty target, it is deleted too.

@@ -207,7 +207,7 @@ func (p *Postgres) Local() basebackup.Server {
 	if err != nil {
 		return basebackup.Server{}
 	}
-	return basebackup.Server{Dir: dir, Port: port, Password: string(p.localPassword())}
+	return basebackup.Server{Dir: dir, Port: port, Role: p.ownRole(), Password: string(p.localPassword())}
 }
 
 func (p *Postgres) watchExit(s *server) {

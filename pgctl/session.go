@@ -392,6 +392,9 @@ func (p *Postgres) dial(ctx context.Context, s *server, db string, params map[st
 func (p *Postgres) connectLocal(ctx context.Context, cfg *pgconn.Config) (conn *pgconn.PgConn, err error) {
 	c := p.creds()
 	// A generation is the set of passwords from one rotation of the cluster's secret.
+	if p.opt.InPlace != nil { // the cluster's passwords are none of the superuser's
+		c = Credentials{Local: p.localPassword()}
+	}
 	candidates := []Secret{p.localPassword(), c.Local}
 	for _, g := range slices.Backward(c.Generations) {
 		candidates = append(candidates, g.Local)

@@ -273,7 +273,7 @@ func (p *Postgres) evictClusterSessions(ctx context.Context, claims []home.Claim
 	p.sessions.evictions.Add(1)
 	out, err := p.queryPooled(ctx, forMonitoring, `SELECT application_name, pg_terminate_backend(pid) FROM pg_stat_get_activity(NULL), pg_get_userbyid(usesysid) role
 		WHERE datid IN (`+strings.Join(databases, ", ")+`) AND pid NOT IN (`+strings.Join(spared, ", ")+`)
-		AND (role = `+conf.QuoteLiteral(p.opt.ReplUser)+` OR role = '`+conf.LocalRole+`' AND (starts_with(application_name, 'pgquorum_') OR application_name = 'vacuumdb'))`)
+		AND (role = `+conf.QuoteLiteral(p.opt.ReplUser)+` OR role = `+conf.QuoteLiteral(p.ownRole())+` AND starts_with(application_name, 'pgquorum_'))`)
 	if err != nil {
 		return fmt.Errorf("terminate our sessions in a claimed database: %w", err)
 	}

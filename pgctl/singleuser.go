@@ -66,7 +66,7 @@ func (p *Postgres) runSingleUserIn(ctx context.Context, db, input string, settin
 		return "", err
 	}
 	args := append([]string{"--single"}, p.config.Args.Keep...)
-	args = append(args, p.fileArgs()...)
+	args = append(args, p.config.FileArgs()...)
 	// No standby would ever acknowledge a commit, and the logging collector needs a postmaster.
 	args = append(args, "-c", "synchronous_commit=local", "-c", "wal_keep_size="+pgconfig.KeepAllWAL, "-c", "log_min_messages=warning", "-c", "logging_collector=off",
 		"-c", "log_destination=stderr", "-c", "log_statement=none", "-c", "log_min_error_statement=panic",

@@ -21,6 +21,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/data/hacleanup"
 	"github.com/pgquorum/pgquorum/pgctl/replication/pgremote"
+	"github.com/pgquorum/pgquorum/pgctl/server/pgconfig"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
 	"github.com/pgquorum/pgquorum/pgformat/confsync"
 	"github.com/pgquorum/pgquorum/pgformat/pages"
@@ -44,7 +45,8 @@ func (s Standalone) RecoverKilled(ctx context.Context, dir string) error {
 	if err := durable.Remove(filepath.Join(dir, "postmaster.pid")); err != nil { // its PID means nothing in this container
 		return err
 	}
-	args := slices.Concat([]string{"--single"}, s.p.opt.ServerArgs, []string{"-c", "data_directory=" + dir, "-c", "logging_collector=off", "template0"})
+	args := slices.Concat([]string{"--single"}, s.p.opt.ServerArgs, []string{"-c", "data_directory=" + dir, "-c", "logging_collector=off",
+		"-c", "wal_keep_size=" + pgconfig.KeepAllWAL, "template0"}) // the backups of a node in place may lack some WAL
 	env := slices.DeleteFunc(slices.Clone(s.p.envWithUserName()), func(kv string) bool { return strings.HasPrefix(kv, "PGDATA=") })
 	_, err := s.p.runTool(ctx, toolSpec{name: "postgres", args: args, env: append(env, "PGDATA="+dir)})
 	return err

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"sync"
 	"time"
@@ -165,9 +166,10 @@ func (p *Postgres) prepareStart(spec StartSpec) error {
 			return err
 		}
 	}
-	// This link lets other nodes read our kits.
-	if err := kit.Publish(p.opt.StateDir, p.opt.DataDir); err != nil {
-		p.opt.Log.Info("a new node with a newer image cannot fetch the binaries of this one", "reason", err.Error())
+	if p.opt.InPlace == nil { // this link lets other nodes read our kits
+		if err := kit.Publish(p.opt.StateDir, p.opt.DataDir); err != nil {
+			p.opt.Log.Info("a new node with a newer image cannot fetch the binaries of this one", "reason", err.Error())
+		}
 	}
 	if _, err := p.config.StripAutoConf(); err != nil {
 		return err
@@ -204,11 +206,15 @@ func (p *Postgres) spawnPostmaster(s *server) (*proc.Child, error) {
 		args = append(args, "-c", "cluster_name="+s.clusterName)
 	}
 	spec := proc.Spec{
-		Path: path, Args: append(args, p.fileArgs()...), Env: of.Environ(p.env), Dir: "/",
+		Path: path, Args: append(args, p.config.FileArgs()...), Env: of.Environ(p.env), Dir: "/",
 		Stdout: p.opt.Stdout, Stderr: s.tail, Setpgid: true,
 	}
 	if of.Bin == p.opt.BinDir { // with a bare name, Postgres locates its files through PATH
 		spec.Name = "postgres"
+	}
+	if p.opt.InPlace != nil { // neither the server nor its log depends on this process (PROTOCOL 27.6)
+		spec.Stdout, spec.Stderr, spec.KeepAfterUs = os.Stdout, os.Stderr, true
+		spec.Env = of.Environ(p.plainEnv())
 	}
 	filter := newLogFilter(p, of.Bin)
 	s.tail.out = filter
@@ -223,15 +229,6 @@ func (p *Postgres) spawnPostmaster(s *server) (*proc.Child, error) {
 		filter.Flush()
 	}()
 	return child, nil
-}
-
-// fileArgs are the locations of our files. They are the only settings of ours on the command line, because they never
-// change.
-func (p *Postgres) fileArgs() []string {
-	return []string{
-		"-D", p.opt.DataDir, "-c", "config_file=" + p.confFile("postgresql.conf"),
-		"-c", "hba_file=" + p.confFile("pg_hba.conf"), "-c", "ident_file=" + p.confFile("pg_ident.conf"),
-	}
 }
 
 // serverEnv is the environment of the postmaster. libpq in the WAL receiver obeys environment variables (PROTOCOL 1.8),

@@ -80,8 +80,8 @@ func TestSourceSettingsAreNotUsed(t *testing.T) {
 		t.Error("not parked, or not in recovery")
 	}
 	for _, name := range []string{"config_file=" + p.confFile("postgresql.conf"), "hba_file=" + p.confFile("pg_hba.conf")} {
-		if !slices.Contains(p.fileArgs(), name) || strings.Contains(name, p.opt.DataDir) {
-			t.Errorf("the server's arguments lack %s: %q", name, p.fileArgs())
+		if !slices.Contains(p.config.FileArgs(), name) || strings.Contains(name, p.opt.DataDir) {
+			t.Errorf("the server's arguments lack %s: %q", name, p.config.FileArgs())
 		}
 	}
 }

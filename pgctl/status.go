@@ -137,7 +137,9 @@ func (h *hangDetector) measure(postmaster int, walDir string, walEnd cluster.LSN
 // accepts no more connections. Call it several times a second: it also moves our sessions out of databases that
 // somebody wants to drop, rename, move or copy (sessiondb.go), and hastens a shutdown that somebody else has begun.
 func (p *Postgres) Observe(ctx context.Context) (Status, error) {
-	p.supervisor.escalateShutdown()
+	if p.opt.InPlace == nil {
+		p.supervisor.escalateShutdown()
+	}
 	cancelled, pid := p.cancelledWaits() // read first, so that the cancelled commits precede the end of WAL read below
 	out, err := p.queryPeriodic(ctx, forMonitoring, splitScript(observeSQL)...)
 	p.surveyIfDue(ctx, quietAt(out))

@@ -58,7 +58,7 @@ func (u *upgradeState) lastCheckpoint() string {
 }
 
 // upgradeDir is where the data directory of the new major version is built; see package major.
-func (p *Postgres) upgradeDir() string { return p.opt.DataDir + ".upgrade" }
+func (p *Postgres) upgradeDir() string { return p.dir.Sibling("upgrade") }
 
 // newUpgrade prepares the upgrade of a data directory to the major version of this image.
 func (p *Postgres) newUpgrade(old, to, user string) (*major.Upgrade, error) {

@@ -18,7 +18,7 @@ import (
 // switch to.
 
 // upgradeSourceDir is the copy of the data on which the only data node runs pg_upgrade.
-func (p *Postgres) upgradeSourceDir() string { return p.opt.DataDir + ".upgrade-source" }
+func (p *Postgres) upgradeSourceDir() string { return p.dir.Sibling("upgrade-source") }
 
 // CopyUpgrade is the upgrade of the only data node. It writes nothing to the data in use, which can therefore serve
 // after any failure, and be kept for a rollback (PROTOCOL 20.15).

@@ -100,7 +100,7 @@ func locksAdvice(value string, from, to int) string {
 }
 
 func (p *Postgres) dryRunDirs() (copied, upgraded string) {
-	return p.opt.DataDir + ".rehearsal", p.opt.DataDir + ".rehearsed"
+	return p.dir.Sibling("rehearsal"), p.dir.Sibling("rehearsed")
 }
 
 func (p *Postgres) removeDryRunDirs() error {

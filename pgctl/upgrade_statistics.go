@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/pgquorum/pgquorum/pgctl/upgrade/versions"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
 	"github.com/pgquorum/pgquorum/pgformat/pgmajors"
 )
@@ -23,26 +24,23 @@ const statisticsMarker = "statistics are missing since an upgrade"
 // CollectStatistics collects those that pg_upgrade did not carry over, if they are still missing. upgraded says that they
 // are, whatever the data records.
 func (p *Postgres) CollectStatistics(ctx context.Context, upgraded bool) error {
-	rows, err := p.queryDatabase(ctx, "", "SELECT coalesce(shobj_description('"+conf.LocalRole+"'::regrole, 'pg_authid'), '')")
-	mark := func(comment string) error {
-		_, err := p.queryDatabase(ctx, "", "COMMENT ON ROLE "+conf.LocalRole+" IS "+comment)
-		return err
-	}
+	marker := versions.Marker{Ask: p.queryDatabase, Role: p.markedRole(conf.LocalRole), Text: statisticsMarker, File: p.stateFile("unanalyzed")}
+	wasInterrupted, err := marker.IsSet(ctx)
 	switch {
 	case err != nil:
-	case len(rows) > 0 && rows[0][0] == statisticsMarker:
+	case wasInterrupted:
 		err = p.vacuumdb(ctx, "--analyze-only") // the first stages would replace good statistics by coarse ones
 	case !upgraded:
 		return nil
 	default:
-		if err = mark(conf.QuoteLiteral(statisticsMarker)); err == nil {
+		if err = marker.Set(ctx); err == nil {
 			err = p.Analyze(ctx)
 		}
 	}
 	if err != nil {
 		return err
 	}
-	return mark("NULL")
+	return marker.Clear(ctx)
 }
 
 // Analyze collects the statistics that pg_upgrade did not carry over: all of them before Postgres 18, and few since.
@@ -50,12 +48,12 @@ func (p *Postgres) Analyze(ctx context.Context) error { return p.vacuumdb(ctx, "
 
 func (p *Postgres) vacuumdb(ctx context.Context, mode string) error {
 	s := p.Local()
-	args := []string{"--host=" + s.Dir, "--port=" + strconv.Itoa(s.Port), "--username=" + conf.LocalRole, "--no-password", "--all", mode}
+	args := []string{"--host=" + s.Dir, "--port=" + strconv.Itoa(s.Port), "--username=" + s.Role, "--no-password", "--all", mode}
 	if pgmajors.UpgradeKeepsStatistics.In(p.dataMajor()) {
 		args = append(args, "--missing-stats-only")
 	}
-	env := append(slices.Clone(p.env), p.plainSessionEnv())
-	if p.opt.OSUser == "" { // otherwise peer authentication works
+	env := append(slices.Clone(p.env), p.plainSessionEnv(), "PGAPPNAME="+applicationPrefix+"analyze")
+	if p.opt.OSUser == "" || p.opt.InPlace != nil { // otherwise peer authentication works
 		env = append(env, "PGPASSWORD="+s.Password)
 	}
 	for {

@@ -16,9 +16,9 @@ import (
 // An upgrade or a restore leaves two complete data directories on a node. The one that is not in use is the "alternate":
 // first the new data, until the cluster begins with it, and then the old data, until the operator gives up the rollback.
 
-// alternateFile records the complete data directory that lies beside the one in use (PROTOCOL 20.7): the upgraded one
+// AlternateFile records the complete data directory that lies beside the one in use (PROTOCOL 20.7): the upgraded one
 // until an epoch begins on it, or the one kept for a rollback.
-const alternateFile = "other.json"
+const AlternateFile = "other.json"
 
 // Alternate is a complete data directory beside the one in use.
 type Alternate struct {
@@ -51,7 +51,7 @@ func (o Alternate) CheckFiles() error {
 
 // Alternate returns the alternate data directory. Its Path is empty if there is none.
 func (d *Dir) Alternate() (o Alternate, err error) {
-	if err := readJSON(d.stateFile(alternateFile), &o); err != nil || o.Path == "" {
+	if err := readJSON(d.stateFile(AlternateFile), &o); err != nil || o.Path == "" {
 		return Alternate{}, err
 	}
 	if empty, err := isEmpty(o.Path); err != nil || empty {
@@ -61,7 +61,7 @@ func (d *Dir) Alternate() (o Alternate, err error) {
 }
 
 // SetAlternate records the alternate data directory. The caller has deleted the previous one.
-func (d *Dir) SetAlternate(o Alternate) error { return writeJSON(d.stateFile(alternateFile), o) }
+func (d *Dir) SetAlternate(o Alternate) error { return writeJSON(d.stateFile(AlternateFile), o) }
 
 // DropAlternate deletes the alternate data directory.
 func (d *Dir) DropAlternate() error {
@@ -72,7 +72,7 @@ func (d *Dir) DropAlternate() error {
 	if err := d.Destroy(o.Path); err != nil {
 		return err
 	}
-	return durable.Remove(d.stateFile(alternateFile))
+	return durable.Remove(d.stateFile(AlternateFile))
 }
 
 // Destroy deletes a data directory with its tablespaces. pg_control is deleted first, so that no server starts on it: it may share hard
@@ -114,7 +114,7 @@ func (d *Dir) SwapFor(plan Plan, keep *cluster.Upgraded) error {
 
 // swapAlternate swaps, and records or deletes the replaced directory. It resumes after an interruption at any point.
 func (d *Dir) swapAlternate(plan Plan) error {
-	err := durable.Remove(d.stateFile(alternateFile))
+	err := durable.Remove(d.stateFile(AlternateFile))
 	if plan.Was != nil {
 		err = d.SetAlternate(Alternate{Path: plan.Old, Upgraded: *plan.Was})
 	}

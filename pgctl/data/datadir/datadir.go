@@ -75,11 +75,14 @@ func (d *Dir) WALDir() string {
 	return dir
 }
 
+// Sibling returns the path of a working copy of this directory.
+func (d *Dir) Sibling(kind string) string { return Sibling(d.opt.Path, d.opt.State, kind) }
+
 // UnusedSiblingPath returns the path beside the data directory that ends in kind-N, for the lowest N that is not in
 // use.
 func (d *Dir) UnusedSiblingPath(kind string) string {
 	for n := 1; ; n++ {
-		name := fmt.Sprintf("%s.%s-%d", d.opt.Path, kind, n)
+		name := d.Sibling(fmt.Sprintf("%s-%d", kind, n))
 		if !fsinfo.HasEntry(name) {
 			return name
 		}

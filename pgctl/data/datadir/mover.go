@@ -64,7 +64,7 @@ func listEntries(dir string, want func(name string) bool) (names []string, err e
 	}
 	for _, e := range entries {
 		name := e.Name()
-		if !want(name) {
+		if !want(name) || name == NodeDir {
 			continue
 		}
 		if name == globalDir {

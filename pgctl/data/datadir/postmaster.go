@@ -26,6 +26,14 @@ func Stopping(dataDir string, pid int) bool {
 	return state == "stopping"
 }
 
+// PostmasterPID returns the PID in postmaster.pid, or zero. That of a single-user server is negative.
+func PostmasterPID(dataDir string) int {
+	text, _ := os.ReadFile(filepath.Join(dataDir, "postmaster.pid"))
+	line, _, _ := strings.Cut(string(text), "\n")
+	pid, _ := strconv.Atoi(strings.TrimSpace(line))
+	return pid
+}
+
 // readPIDFile reads postmaster.pid, which has the PID in line 1, the port in line 4, the socket directory in line 5 and
 // the state in line 8. The state is empty if the file is incomplete or belongs to another server.
 func readPIDFile(dataDir string, pid int) (lines []string, state string) {

@@ -30,7 +30,8 @@ import (
 type Server struct {
 	Dir      string // of its unix socket
 	Port     int
-	Password string // of our local role
+	Role     string // as which pgquorum logs in
+	Password string
 }
 
 // Archive is one tar file: the data directory without its tablespaces, or one tablespace.
@@ -89,7 +90,7 @@ func connect(ctx context.Context, s Server) (*pgconn.PgConn, error) {
 		return nil, err
 	}
 	cfg.Fallbacks, cfg.TLSConfig, cfg.ValidateConnect = nil, nil, nil
-	cfg.Database, cfg.Password = "", s.Password
+	cfg.Database, cfg.User, cfg.Password = "", cmp.Or(s.Role, conf.LocalRole), s.Password
 	cfg.RuntimeParams = map[string]string{"replication": "true", "application_name": "pgquorum_backup"}
 	cfg.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend { // a read for each message would cost more than its checksum
 		return pgproto3.NewFrontend(bufio.NewReaderSize(r, 256<<10), w)

@@ -97,7 +97,7 @@ type oldAccess adopted.Lacks
 
 func (m *Manager) oldAccess() oldAccess {
 	lacks := m.lacks.read(m.DataDir)
-	if lacks == (adopted.Lacks{}) {
+	if lacks == (adopted.Lacks{}) || m.InPlace != nil { // which turns on neither
 		return oldAccess{}
 	}
 	// As on a single server, a port that is open stays so until the next start, whatever happens to the files.

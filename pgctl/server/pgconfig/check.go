@@ -92,7 +92,7 @@ func (m *Manager) Check(ctx context.Context, edits cluster.ConfigEdits) error {
 		if value == nil {
 			continue
 		}
-		if all := conf.Corrections(map[string]string{k.Name(): *value}, m.RunDir); len(all) > 0 {
+		if all := m.corrections(map[string]string{k.Name(): *value}); len(all) > 0 && all[0].Name == k.Name() {
 			return unworkable(all[0], *value)
 		}
 	}
@@ -222,7 +222,7 @@ var reloadedCorrections = []string{
 
 // checkForCluster refuses values that suit a single server, but not a cluster.
 func (m *Manager) checkForCluster(user map[string]string, changed []string) error {
-	for _, c := range conf.Corrections(user, m.RunDir) {
+	for _, c := range m.corrections(user) {
 		if slices.Contains(changed, c.Name) && slices.Contains(reloadedCorrections, c.Name) {
 			return unworkable(c, user[c.Name])
 		}
@@ -281,7 +281,7 @@ var tlsFileSettings = []string{"ssl_cert_file", "ssl_key_file", "ssl_ca_file", "
 func (m *Manager) prepareDryStart(dir, settings string, user map[string]string) (args []string, err error) {
 	user = maps.Clone(user)
 	var overrides []guc.Setting
-	for _, c := range conf.Corrections(user, m.RunDir) {
+	for _, c := range m.corrections(user) {
 		user[c.Name], overrides = c.Value, append(overrides, c.Setting)
 	}
 	for _, name := range tlsFileSettings {
@@ -289,7 +289,7 @@ func (m *Manager) prepareDryStart(dir, settings string, user map[string]string) 
 			overrides = append(overrides, guc.Setting{Name: name, Value: m.resolveInDataDir(user[name])})
 		}
 	}
-	managed, err := conf.Managed(conf.ManagedParams{Version: m.server.Major(), SyncCommit: "on", User: user})
+	managed, err := m.managedText(conf.ManagedParams{Version: m.server.Major(), SyncCommit: "on", User: user})
 	if err != nil {
 		return nil, err
 	}
@@ -297,7 +297,7 @@ func (m *Manager) prepareDryStart(dir, settings string, user map[string]string) 
 	params.UserFile, params.ManagedFile = filepath.Join(dir, "user.conf"), filepath.Join(dir, "managed.conf")
 	params.CommandLine = slices.DeleteFunc(params.CommandLine, func(s guc.Setting) bool { return s.Name == "data_directory" })
 	err = errors.Join(os.RemoveAll(dir), os.MkdirAll(filepath.Join(dir, "global"), 0o700))
-	for name, text := range map[string]string{"postgresql.conf": conf.Main(params), "user.conf": settings, "managed.conf": managed, "postgresql.auto.conf": ""} {
+	for name, text := range map[string]string{"postgresql.conf": m.mainText(params), "user.conf": settings, "managed.conf": managed, "postgresql.auto.conf": ""} {
 		err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
 	for _, name := range []string{"PG_VERSION", "global/pg_control", "server.crt", "server.key"} {
@@ -424,6 +424,9 @@ func (m *Manager) checkRules(ctx context.Context, file cluster.ConfigFile, text 
 func (m *Manager) parseRules(ctx context.Context, file cluster.ConfigFile, path, text string) (string, error) {
 	if file != cluster.FileHBA && !pgmajors.IdentView.In(m.server.Major()) {
 		return "", nil // a reload ignores a pg_ident.conf with errors, and a start falls back
+	}
+	if m.InPlace.readsUserRules() {
+		return m.parseUserRules(ctx, file, path, text)
 	}
 	// The generated pg_hba.conf is also the gate, which keeps clients out during a promotion. The text would open a
 	// closed one, so the gate must be open, and stay so meanwhile.

@@ -7,6 +7,7 @@
 //   - user.go, locations.go, files.go: find, read and watch the user's files.
 //   - adoption.go: take over a single server's configuration, and give it back. access.go keeps out whom it refused.
 //   - managed.go, hba.go, gate.go, tls.go: generate the files that Postgres reads.
+//   - inplace.go: what differs for a node in place, whose server stays as the user has configured it.
 //   - sync.go, status.go: keep the user's files in step with the cluster, and report on that (PROTOCOL 21).
 //   - check*.go: validate a change before it counts.
 //   - lastgood*.go: fall back to the last configuration that worked.

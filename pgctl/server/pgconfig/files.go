@@ -219,7 +219,7 @@ func (m *Manager) editedRules(name string) (string, bool) {
 	if name == "pg_hba.conf" {
 		var rules string
 		rules, user = m.oldAccess().userRules(user, m.flatRules(m.ruleSource, path, user))
-		rendered = conf.HBA(conf.HBAParams{User: rules, UserFile: path, HostNetwork: hostNetwork()})
+		rendered = conf.HBA(conf.HBAParams{User: rules, UserFile: path, HostNetwork: hostNetwork() && m.InPlace == nil})
 	}
 	return confsync.EditedRules(string(text), user, confsync.CopiedRules(rendered))
 }

@@ -71,6 +71,9 @@ type gateState struct {
 // terminated (PROTOCOL 1.10). None of these starts another statement, but some may still be exiting: AwaitGateDrained
 // waits for that. The same reload applies s. It is not written durably, because every start writes it again.
 func (m *Manager) CloseGateFor(ctx context.Context, s Settings) error {
+	if m.InPlace != nil {
+		return m.Apply(s)
+	}
 	m.gate.switchMu.Lock()
 	defer m.gate.switchMu.Unlock()
 	changed, err := m.writeManaged(s, false)
@@ -136,6 +139,9 @@ func (m *Manager) OpenGate(ctx context.Context) error {
 
 // OpenGateFor opens the gate and applies s with the same reload.
 func (m *Manager) OpenGateFor(ctx context.Context, s Settings) error {
+	if m.InPlace != nil {
+		return m.Apply(s)
+	}
 	m.gate.switchMu.Lock()
 	defer m.gate.switchMu.Unlock()
 	if _, err := m.writeManaged(s, false); err != nil {
@@ -145,6 +151,9 @@ func (m *Manager) OpenGateFor(ctx context.Context, s Settings) error {
 }
 
 func (m *Manager) openGate(ctx context.Context) error {
+	if m.InPlace != nil {
+		return nil
+	}
 	g, pid, err := m.server.Gate()
 	if err != nil {
 		return fmt.Errorf("open gate: %w", err)

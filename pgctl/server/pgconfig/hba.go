@@ -52,6 +52,9 @@ func (m *Manager) hbaText(closed bool, from []string, user func() map[string]str
 // renderHBA is the generated pg_hba.conf for these rules of the user. Its probe rules match only test logins, which
 // tell from the answer whether the gate is open, and which version of the user's rules the postmaster has loaded.
 func (m *Manager) renderHBA(closed bool, from []string, r ruleVersion) []byte {
+	if m.InPlace != nil {
+		return []byte(confsync.SealRules(conf.HBAInPlace(m.BorrowedRole(), textfile.Decode(r.given), r.path), r.path))
+	}
 	old := m.oldAccess()
 	user, _ := old.userRules(textfile.Decode(r.given), r.inForce)
 	params := conf.HBAParams{
@@ -129,6 +132,9 @@ func (m *Manager) regenerateHBA() (changed bool, err error) {
 // writeHBA writes pg_hba.conf and pg_ident.conf, and reloads a running Postgres if they have changed. They are not
 // written durably, because every start writes them again.
 func (m *Manager) writeHBA() (changed bool, err error) {
+	if m.InPlace.readsUserRules() {
+		return false, nil
+	}
 	m.managed.writeMu.Lock() // Start does not hold the gate lock: keep it from being overwritten with older content
 	defer m.managed.writeMu.Unlock()
 	writeRules := func(file cluster.ConfigFile, render func() []byte) (bool, error) {
@@ -172,6 +178,9 @@ const NoClientRule = "pg_hba.conf lets no client in"
 // CheckHBA describes what is wrong with the user's pg_hba.conf or pg_ident.conf, or returns "". Call it while the gate is
 // open.
 func (m *Manager) CheckHBA(ctx context.Context) (why string, admitsNobody bool, err error) {
+	if m.InPlace != nil { // a single server may well admit nobody from the network
+		return "", false, nil
+	}
 	g := m.lastGood()
 	// To prove is to find out whether Postgres has loaded a changed file. explain asks it for the cause if it has not.
 	err = errors.Join(g.proveRules(ctx, cluster.FileHBA), g.proveRules(ctx, cluster.FileIdent))

@@ -158,6 +158,9 @@ func (m *Manager) Start(ctx context.Context, gateClosed bool, attempt Attempt) e
 }
 
 func (g lastGood) start(ctx context.Context, gateClosed bool, attempt Attempt) error {
+	if g.m.InPlace != nil {
+		return attempt(g.reload)
+	}
 	g.forget(cluster.FileConf, cluster.FileHBA, cluster.FileIdent)
 	var settings confsync.Settings
 	var ident ruleVersion
@@ -257,7 +260,7 @@ func (m *Manager) RunSingleUser(ctx context.Context, server func() (refused bool
 // run calls attempt, and again with older settings while its error is a suspectError.
 func (g lastGood) run(ctx context.Context, attempt func() error) error {
 	err := attempt()
-	if !isSuspect(err) {
+	if !isSuspect(err) || g.m.InPlace != nil {
 		return err
 	}
 	mu := &g.m.config.mu

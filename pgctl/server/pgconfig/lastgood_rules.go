@@ -189,14 +189,21 @@ func (g lastGood) confirmRules(ctx context.Context, r ruleVersion) error {
 	return server.Confirm(ctx, postmaster, r.inForce)
 }
 
+// invalidRules is the FROM and WHERE of a query for the lines of a file that Postgres cannot load.
+func invalidRules(file cluster.ConfigFile) string {
+	if file == cluster.FileIdent {
+		return "pg_ident_file_mappings r WHERE map_name IS NULL"
+	}
+	return "pg_hba_file_rules r WHERE type IS NULL"
+}
+
+// invalidOption is the cause for a line that Postgres rejects without a message.
+const invalidOption = "an option has an invalid value (clientcert, for one, takes verify-ca or verify-full)"
+
 // ruleError returns the first error that Postgres finds in the generated file, which holds r, or "". Some lines are
 // rejected without a message.
 func (g lastGood) ruleError(ctx context.Context, r ruleVersion) (string, error) {
-	from := "pg_hba_file_rules r WHERE type IS NULL"
-	if r.file == cluster.FileIdent {
-		from = "pg_ident_file_mappings r WHERE map_name IS NULL"
-	}
-	out, err := g.m.server.Query(ctx, "SELECT error, to_jsonb(r)->>'file_name', line_number FROM "+from)
+	out, err := g.m.server.Query(ctx, "SELECT error, to_jsonb(r)->>'file_name', line_number FROM "+invalidRules(r.file))
 	if err != nil || len(out) == 0 {
 		return "", err
 	}
@@ -206,7 +213,7 @@ func (g lastGood) ruleError(ctx context.Context, r ruleVersion) (string, error) 
 		isIncluded := row[1] != "" && row[1] != g.m.confFile(string(r.file))
 		return isIncluded || confsync.UserLine(generated, int(parseUint(row[2]))) > 0
 	}))]
-	message := cmp.Or(found[0], "an option has an invalid value (clientcert, for one, takes verify-ca or verify-full)")
+	message := cmp.Or(found[0], invalidOption)
 	if path := found[1]; path != "" && path != g.m.confFile(string(r.file)) {
 		return fmt.Sprintf("%s, in line %s of %s", message, found[2], path), nil
 	}

@@ -35,9 +35,9 @@ func ruleLocation(file cluster.ConfigFile, args conf.Args, user func() map[strin
 func (m *Manager) rulePath(file cluster.ConfigFile, user func() map[string]string) string {
 	location := ruleLocation(file, m.Args, user)
 	if location == "" {
-		return m.dataFile(string(file))
+		return m.defaultRulePath(file)
 	}
-	if name, inData := adopted.Load(m.DataDir).RuleFile(location); inData {
+	if name, inData := adopted.Load(m.DataDir).RuleFile(location); inData && m.InPlace == nil {
 		return m.dataFile(name)
 	}
 	return location
@@ -53,6 +53,9 @@ func nameIn(dir, path string) (name string, inside bool) {
 
 // recordRuleFiles notes the files of rules that the settings name in the data directory, where it is now.
 func (m *Manager) recordRuleFiles() error {
+	if m.InPlace != nil { // the directory stays where it is
+		return nil
+	}
 	return adopted.Update(m.DataDir, func(r *adopted.Record) {
 		for _, file := range ruleFiles {
 			location := ruleLocation(file, m.Args, m.UserSettings)

@@ -187,7 +187,10 @@ func (m *Manager) WriteFiles(spec StartSpec) error {
 	raised := slices.Concat(corrected, conf.RaisedLimits(user, limits))
 	m.managed.resetForStart(user, limits, extra, raised)
 	m.retune(user, raised)
-	m.gate.reset(spec.GateClosed)
+	m.gate.reset(spec.GateClosed && m.InPlace == nil)
+	if !m.running() {
+		m.chooseRules()
+	}
 	if err := m.writeTLS(user); err != nil {
 		return err
 	}
@@ -252,7 +255,7 @@ func (m *Manager) renderMain() []byte {
 		user[s.Name] = s.Value
 	}
 	// The seal is a checksum on each line, by which an edit of the generated file is found.
-	main := confsync.SealSettings(conf.Main(m.mainParams(user, overrides)), m.UserFile("postgresql.conf"))
+	main := confsync.SealSettings(m.mainText(m.mainParams(user, overrides)), m.UserFile("postgresql.conf"))
 	m.managed.update(func(s *managedState) { s.main = main })
 	return []byte(main)
 }
@@ -268,7 +271,7 @@ func (m *Manager) writeManaged(s Settings, durably bool) (changed bool, err erro
 func (m *Manager) writeManagedLocked(s Settings, durably bool) (changed bool, err error) {
 	st := m.managed.snapshot()
 	syncSlots := st.syncSlots && s.Recovery
-	text, err := conf.Managed(conf.ManagedParams{
+	text, err := m.managedText(conf.ManagedParams{
 		Version: m.server.Major(), SyncNames: s.SyncNames, SyncK: s.SyncK, SyncCommit: s.syncCommit(), Recovery: s.Recovery,
 		WALInitZero: s.WALInitZero, SlotName: cluster.SlotName(m.Incarnation),
 		// Logical slots on a standby need hot_standby_feedback, or the primary removes catalog rows that they use.
@@ -383,6 +386,9 @@ func (m *Manager) AwaitSettings(ctx context.Context) (loaded string, err error) 
 
 // checkSettings compares the settings of a new session with the applied ones. It returns pg_conf_load_time.
 func (m *Manager) checkSettings(ctx context.Context) (loaded string, err error) {
+	if m.InPlace != nil { // none of these is managed
+		return "", nil
+	}
 	want := m.managed.snapshot().applied
 	names, err := want.standbyNames()
 	if err != nil {

@@ -43,6 +43,8 @@ type Options struct {
 	Log             *slog.Logger
 	Ending          *logfilter.Window // open while sessions are terminated
 
+	InPlace *InPlace // nil: the node is not in place
+
 	Perimeter *perimeter.Perimeter // nil: the user's rules alone decide about other machines
 
 	// What changes while the node runs.

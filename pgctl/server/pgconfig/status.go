@@ -33,6 +33,7 @@ import (
 // runningSettings is what the running Postgres has reported of its settings. It is guarded by configSync.mu.
 type runningSettings struct {
 	major    int
+	alone    bool // in place, so no limit is raised for standbys
 	server   Postmaster
 	recovery bool
 	pending  map[string]string // the values in effect of the settings that wait for a restart
@@ -104,7 +105,7 @@ func (m *Manager) readRunningSettings(ctx context.Context, s Postmaster) error {
 	}
 	r := &m.config.running
 	r.server, r.pending, r.fromFile, r.limits, r.required = s, map[string]string{}, map[string]bool{}, map[string]int{}, c.Limits
-	r.major = s.Major
+	r.major, r.alone = s.Major, m.InPlace != nil
 	// The elected node reports as the primary: nothing else would make it look again after its promotion.
 	r.recovery = fsinfo.HasEntry(m.dataFile("standby.signal")) && !m.config.cluster.Load().Primary
 	for _, f := range out {
@@ -146,7 +147,7 @@ func (m *Manager) describeSettings(files *confsync.Files) map[string]cluster.Nod
 			set(s.Name, s.Value, cluster.SourceTuned)
 		}
 	}
-	for _, c := range conf.Corrections(user, m.RunDir) {
+	for _, c := range m.corrections(user) {
 		set(c.Name, c.Value, cluster.SourceManaged)
 	}
 	for name, now := range running.pending {
@@ -200,6 +201,9 @@ func (r *runningSettings) wantedLimit(s cluster.NodeSetting) int {
 	overridesManaged := s.Source == cluster.SourceCommandLine || s.Source == cluster.SourceClusterAuto || s.Source == cluster.SourceNodeAuto
 	if n, ok := guc.Int(s.Value); ok && overridesManaged {
 		return n
+	}
+	if r.alone {
+		return conf.LimitAlone(r.major, s.Name, s.Value)
 	}
 	return conf.LimitOn(r.major, s.Name, s.Value)
 }

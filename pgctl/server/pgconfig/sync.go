@@ -201,7 +201,7 @@ func (m *Manager) mergeAndReload(ctx context.Context, drop func(cluster.ConfigKe
 	if err == nil && plan.Reload {
 		err = m.reloadAndWait(ctx)
 	}
-	if err == nil { // a login that is blocked must not hold up the status
+	if err == nil && m.InPlace == nil { // a login that is blocked must not hold up the status
 		m.logConfigFailure(m.lastGood().afterRound(ctx, !plan.Again))
 	}
 	return err
@@ -235,7 +235,7 @@ func (m *Manager) mergeConfig(ctx context.Context, reloaded bool, drop func(clus
 	}
 	files := m.watchConfigFiles()
 	repaired := ""
-	if reloaded {
+	if reloaded && m.InPlace == nil {
 		repaired = m.lastGood().repair(ctx, files, old)
 	}
 	found, err := files.Values()
@@ -247,6 +247,9 @@ func (m *Manager) mergeConfig(ctx context.Context, reloaded bool, drop func(clus
 		Cluster: *c.last, Node: m.Incarnation, Name: m.Node, ID: rand.Uint64(),
 		Found: found, Mounted: files.Mounted(), Reloaded: reloaded, Retry: !c.retried, Drop: drop,
 		Check: func(base cluster.ConfigValues, edits cluster.ConfigEdits) error {
+			if m.InPlace != nil {
+				return nil
+			}
 			return m.checkConfig(ctx, files, base, edits)
 		},
 	})
@@ -255,6 +258,9 @@ func (m *Manager) mergeConfig(ctx context.Context, reloaded bool, drop func(clus
 	}
 	plan.Record.Refused, m.fallback.note = cmp.Or(repaired, m.fallback.note, plan.Record.Refused), ""
 	plan.Reload = plan.Reload || len(files.Changed) > 0
+	if m.InPlace != nil { // the user's own edits wait for the user's reload
+		plan.Reload = len(plan.Write) > 0
+	}
 	if err := errors.Join(files.Apply(plan.TakeBack, true), m.keepReplacedRules(files, plan.Write, old), files.Apply(plan.Write, false)); err != nil {
 		return plan, err
 	}

@@ -84,7 +84,7 @@ func (m *Manager) userConf() string {
 // overrideUnworkable replaces in user the settings with which a cluster cannot work, logs each, and returns them for
 // the command line.
 func (m *Manager) overrideUnworkable(user map[string]string) (out []guc.Setting) {
-	for _, c := range conf.Corrections(user, m.RunDir) {
+	for _, c := range m.corrections(user) {
 		m.Log.Warn("a setting of Postgres is overridden", "name", c.Name, "given", user[c.Name], "used", c.Value, "reason", c.Why)
 		user[c.Name], out = c.Value, append(out, c.Setting)
 	}
@@ -96,14 +96,16 @@ func (m *Manager) overrideUnworkable(user map[string]string) (out []guc.Setting)
 func (m *Manager) locationOverrides(user map[string]string) []guc.Setting {
 	return slices.DeleteFunc([]guc.Setting{
 		{Name: "data_directory", Value: m.DataDir}, {Name: "hba_file", Value: m.confFile("pg_hba.conf")}, {Name: "ident_file", Value: m.confFile("pg_ident.conf")},
-	}, func(s guc.Setting) bool { return user[s.Name] == "" })
+	}, func(s guc.Setting) bool {
+		return user[s.Name] == "" || (s.Name != "data_directory" && m.InPlace.readsUserRules())
+	})
 }
 
 // SocketFiles are the sockets that Postgres will create, and their lock files.
 func (m *Manager) SocketFiles() []string {
 	dirs := conf.DefaultSocketDir
 	user := m.UserSettings()
-	for _, c := range conf.Corrections(user, m.RunDir) {
+	for _, c := range m.corrections(user) {
 		user[c.Name] = c.Value
 	}
 	if d := user["unix_socket_directories"]; d != "" {
@@ -144,6 +146,9 @@ const alteredMax = 64
 
 // StripAutoConf removes managed settings from postgresql.auto.conf. Postgres must be down.
 func (m *Manager) StripAutoConf() ([]guc.Setting, error) {
+	if m.InPlace != nil {
+		return nil, nil
+	}
 	path := m.dataFile("postgresql.auto.conf")
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -163,7 +168,7 @@ func (m *Manager) StripAutoConf() ([]guc.Setting, error) {
 func (m *Manager) UndoOverrides(ctx context.Context) ([]guc.Setting, error) {
 	path := m.dataFile("postgresql.auto.conf")
 	seen := fswatch.StampOf(path)
-	if seen == m.managed.snapshot().autoConfSeen {
+	if m.InPlace != nil || seen == m.managed.snapshot().autoConfSeen {
 		return nil, nil
 	}
 	text, err := os.ReadFile(path)

@@ -17,7 +17,6 @@ import (
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/data/collate"
 	"github.com/pgquorum/pgquorum/pgctl/upgrade/versions"
-	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
 // An index on text is corrupt if this image's collations sort differently from those that built it. Another collation
@@ -36,9 +35,13 @@ import (
 type Params struct {
 	Ask  versions.QueryFunc
 	File string       // the verdict cache
-	Role string       // a role of the cluster, quoted; its comment is the marker of 5.4.i, visible in all databases
+	Role string       // a role of the cluster, quoted; its comment is the marker of 5.4.i, visible in all databases; empty in place
 	Tell func(string) // reports progress to operators
 	Job
+}
+
+func (p Params) marker() versions.Marker {
+	return versions.Marker{Ask: p.Ask, Role: p.Role, Text: mixedMarker, File: p.File + ".mixed"}
 }
 
 // Job is the agent's input to a check.
@@ -111,11 +114,10 @@ type check struct {
 
 // Check verifies the indexes under this image's collations. found is how those differ from the recorded versions.
 func Check(ctx context.Context, p Params, found *versions.Findings) (Result, error) {
-	rows, err := p.Ask(ctx, "", "SELECT coalesce(shobj_description("+conf.QuoteLiteral(p.Role)+"::regrole, 'pg_authid'), '')")
+	mixed, err := p.marker().IsSet(ctx)
 	if err != nil {
 		return Result{}, fmt.Errorf("read the marker of mixed collation versions: %w", err)
 	}
-	mixed := len(rows) > 0 && rows[0][0] == mixedMarker
 	c := check{Params: p, listSQL: listIndexesSQL, current: verdicts{}, saved: time.Now()}
 	// Postgres 14 records no version for a database's default collation. That of its "twin" stands in: the collation
 	// that initdb has imported for the same locale.
@@ -139,7 +141,7 @@ func Check(ctx context.Context, p Params, found *versions.Findings) (Result, err
 		return Result{}, durable.Remove(p.File)
 	}
 	if p.Epoch != 0 && !mixed {
-		if _, err := p.Ask(ctx, "", "COMMENT ON ROLE "+p.Role+" IS "+conf.QuoteLiteral(mixedMarker)); err != nil {
+		if err := p.marker().Set(ctx); err != nil {
 			return Result{}, fmt.Errorf("set the marker of mixed collation versions: %w", err)
 		}
 	}
@@ -363,7 +365,7 @@ func (c *check) refreshVersions(ctx context.Context, collations []versions.Colla
 			return fmt.Errorf("record the version of a collation: %w", err)
 		}
 	}
-	if _, err := c.Ask(ctx, "", "COMMENT ON ROLE "+c.Role+" IS NULL"); err != nil {
+	if err := c.marker().Clear(ctx); err != nil {
 		return fmt.Errorf("remove the marker of mixed collation versions: %w", err)
 	}
 	return nil
