@@ -46,6 +46,9 @@ func describeCluster(v *view.View) status.Doc {
 		if v.Aside {
 			d.Phase = status.PhaseWaiting
 		}
+		if v.Plain {
+			d.Phase = status.PhasePlain
+		}
 		d.Followers = followers(v)
 		if d.Followers != nil {
 			d.Phase = status.PhaseFollowing

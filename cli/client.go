@@ -98,6 +98,7 @@ type client struct {
 	path       string
 	procDir    string
 	standalone bool // this container is a standalone server
+	inPlace    bool // this container is a node in place
 	redact     bool // see Call
 	http       *http.Client
 }
@@ -108,7 +109,8 @@ func (c Call) client() *client {
 		var d net.Dialer
 		return d.DialContext(ctx, "unix", path)
 	}
-	return &client{path: path, procDir: procDir, redact: c.redact, standalone: !clustered(c.Getenv), http: &http.Client{Transport: &http.Transport{DialContext: dial, MaxIdleConns: 1}}}
+	return &client{path: path, procDir: procDir, redact: c.redact, standalone: !clustered(c.Getenv), inPlace: inPlace(c.Getenv),
+		http: &http.Client{Transport: &http.Transport{DialContext: dial, MaxIdleConns: 1}}}
 }
 
 // do sends in, as JSON unless it is a string, and decodes the response into out, whatever the status code.
@@ -164,6 +166,8 @@ func (c *client) describeError(err error) error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && c.standalone:
 		return errors.New("this is a single server, not a member of a cluster: PGQUORUM_PEERS is not set in this container")
+	case errors.Is(err, fs.ErrNotExist) && c.inPlace && c.serverBypassesNode():
+		return errPassedBy
 	case errors.Is(err, fs.ErrNotExist) && c.serverBypassesNode():
 		return errors.New("this container's command has started a Postgres outside the cluster: begin the command with the word postgres, " +
 			"and put what has to run before it into PGQUORUM_PRESTART")
@@ -189,13 +193,17 @@ func (c *client) serverBypassesNode() bool {
 	for _, file := range files {
 		text, _ := os.ReadFile(file)
 		program, args, _ := strings.Cut(string(text), "\x00")
-		if filepath.Base(program) == "pgquorum" && strings.HasPrefix(args, "run\x00") {
+		isNode := filepath.Base(program) == "pgquorum" && (strings.HasPrefix(args, "run\x00") || strings.HasPrefix(args, "in-place\x00"))
+		if isNode || strings.Contains(args, "\x00listen_addresses=\x00") { // the second is the server of the image's init scripts
 			return false
 		}
 		server = server || (strings.HasPrefix(program, "postgres: ") && strings.Contains(program, "checkpointer"))
 	}
 	return server
 }
+
+var errPassedBy = errors.New("no backups are taken, because this container has started Postgres without pgquorum: " +
+	"give the service entrypoint: [/usr/local/bin/pgquorum, run] in your compose file, repeat pgquorum init, and run docker compose up -d")
 
 var errGateway = errors.New("this container is a gateway: run the command on a node")
 

@@ -121,7 +121,7 @@ func (c Call) dataLocation(cl *client, err error) doctor.DataLocation {
 	switch {
 	case errors.Is(err, errGateway):
 		return doctor.DataLocation{}
-	case cl.standalone:
+	case cl.standalone, cl.inPlace:
 		text, _ := os.ReadFile("/proc/1/cmdline") // if it is unreadable, the arguments are unknown
 		return doctor.DataLocation{DataDir: c.Getenv("PGDATA"), Args: strings.Split(string(text), "\x00")}
 	}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster/command"
+	"github.com/pgquorum/pgquorum/config"
 )
 
 // healthTimeout is shorter than Docker's health check timeout, because our message is more useful.
@@ -52,7 +53,7 @@ func Health(ctx context.Context, c Call) int {
 
 func (c Call) health(ctx context.Context, ready, rejoined bool) (string, error) {
 	cl := c.client()
-	if _, err := os.Stat(cl.path); errors.Is(err, fs.ErrNotExist) && cl.standalone {
+	if _, err := os.Stat(cl.path); cl.inPlace || (errors.Is(err, fs.ErrNotExist) && cl.standalone) {
 		return c.checkStandalone(ctx, ready)
 	}
 	query := url.Values{}
@@ -70,7 +71,11 @@ func (c Call) health(ctx context.Context, ready, rejoined bool) (string, error) 
 
 // clustered reports whether this container is configured as a cluster member.
 func clustered(getenv func(string) string) bool {
-	return getenv("PGQUORUM_PEERS") != "" || getenv("PGQUORUM_PEERS_FILE") != ""
+	return getenv("PGQUORUM_PEERS") != "" || getenv("PGQUORUM_PEERS_FILE") != "" || inPlace(getenv)
+}
+
+func inPlace(getenv func(string) string) bool {
+	return config.InPlace([]string{"PGQUORUM_IN_PLACE=" + getenv("PGQUORUM_IN_PLACE")})
 }
 
 // checkStandalone checks a standalone server. During the image's init scripts it listens only on the Unix socket, which

@@ -43,7 +43,7 @@ func (c Call) execClient(ctx context.Context, program string, standbyWillDo bool
 	switch {
 	case errors.Is(err, errGateway): // its own port routes to the primary
 		to = []string{"PGHOST=localhost", "PGPORT=5432"}
-	case err != nil && cl.standalone:
+	case err != nil && cl.standalone, cl.inPlace:
 		to = c.socketEnv()
 	case err != nil:
 		return c.fail(err)

@@ -39,10 +39,12 @@ func (c Call) awaitStatus(ctx context.Context, a command.Args) int {
 		d, err := c.NodeStatus(ctx) // a starting node has yet to choose the place of its socket
 		why := obstacle(d)
 		switch {
-		case errors.Is(err, errGateway), err != nil && !clustered(c.Getenv):
+		case errors.Is(err, errGateway), errors.Is(err, errPassedBy), err != nil && !clustered(c.Getenv):
 			return c.fail(err)
 		case err != nil:
 			why = "this node does not answer yet"
+		case d.Phase == status.PhasePlain:
+			return c.printStatus(d, a, exitFailure)
 		case d.Phase == status.PhaseRemoved:
 			return c.fail(errors.New(d.Forming))
 		case why == "":

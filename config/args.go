@@ -23,6 +23,9 @@ func (p *parser) validateArgs(args []string) {
 		args = args[1:]
 	}
 	p.cfg.Args = slices.Clone(args)
+	if p.cfg.InPlace { // no failover depends on them, and Postgres reports a missing file
+		return
+	}
 	if len(args) > 0 && slices.Contains([]string{"--single", "--boot", "--check", "--describe-config"}, args[0]) {
 		p.problems = append(p.problems, Problem{
 			Variable: "argument " + args[0], Rule: "a member of a cluster cannot run in this mode",

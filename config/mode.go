@@ -28,9 +28,9 @@ const (
 )
 
 // ClusterMode reports whether this container is a member of a cluster. It is if PGQUORUM_PEERS, or its _FILE
-// variable, is set and not empty.
+// variable, is set and not empty, and if it is a node in place.
 func ClusterMode(environ []string) bool {
-	return lookupClean(environ, peersVar) != "" || lookupClean(environ, peersVar+fileSuffix) != ""
+	return lookupClean(environ, peersVar) != "" || lookupClean(environ, peersVar+fileSuffix) != "" || InPlace(environ)
 }
 
 // EntrypointPath is the entrypoint of the base image, and whether the user has chosen it. It does not need a valid
@@ -68,7 +68,7 @@ func CheckSingle(environ []string) ([]Warning, error) {
 		value := strings.ToLower(lookupClean([]string{kv}, name))
 		base := strings.TrimSuffix(name, fileSuffix)
 		switch {
-		case value == "" || base == entrypointVar || name == prestartVar || !slices.ContainsFunc(p.vars, func(v variable) bool { return v.name == base || v.name == name }):
+		case value == "" || base == entrypointVar || name == prestartVar || name == inPlaceVar || !slices.ContainsFunc(p.vars, func(v variable) bool { return v.name == base || v.name == name }):
 		case base == secretVar:
 			p.problems = append(p.problems, Problem{
 				Variable: peersVar, Rule: "is not set, but " + name + " is: without it each container would be a separate database",

@@ -49,6 +49,7 @@ func parseCommon(environ, args []string, hostname string, readFile func(string) 
 	p.rejectUnknown(environ)
 	p.warnForeign(environ)
 	p.decodeValues()
+	p.applyInPlace()
 	p.validate()
 	if !p.cfg.Witness() {
 		p.validateArgs(args)

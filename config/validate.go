@@ -56,10 +56,12 @@ func (p *parser) validate() {
 	if !roleName.MatchString(p.cfg.ReplicationUser) || strings.HasPrefix(p.cfg.ReplicationUser, "pg_") {
 		p.fail("PGQUORUM_REPLICATION_USER", "", "must be a lower-case name of letters, digits and _, not beginning with pg_")
 	}
-	if p.cfg.ReplicationUser == p.cfg.Postgres.User {
+	if p.cfg.ReplicationUser == p.cfg.Postgres.User && !p.cfg.InPlace {
 		p.fail("PGQUORUM_REPLICATION_USER", "leave it unset", "must not be the superuser")
 	}
-	p.resolvePeers()
+	if !p.cfg.InPlace {
+		p.resolvePeers()
+	}
 	p.validateOriginalNode()
 	p.validateHBAAddresses()
 	p.validateCertNames()
@@ -70,7 +72,7 @@ func (p *parser) validate() {
 		p.fail("PGQUORUM_ADOPT", "remove it here, and give the data to a node without PGQUORUM_ROLE", "is set, but a cluster cannot be bootstrapped from the data of a %s", p.cfg.Role)
 	}
 	// resolved has the variables that were given as NAME_FILE.
-	if !p.cfg.Witness() && p.cfg.Postgres.Password.Empty() && p.cfg.Postgres.HostAuthMethod != "trust" && !p.cfg.resolved["POSTGRES_PASSWORD"] {
+	if !p.cfg.Witness() && !p.cfg.InPlace && p.cfg.Postgres.Password.Empty() && p.cfg.Postgres.HostAuthMethod != "trust" && !p.cfg.resolved["POSTGRES_PASSWORD"] {
 		p.warn("POSTGRES_PASSWORD is not set: without it this node can join a cluster, but not create the database")
 	}
 }
@@ -233,7 +235,9 @@ func (p *parser) validatePorts() {
 		taken[port] = name + "'s number too"
 	}
 	const gatewayPort = "PGQUORUM_GATEWAY_PORT"
-	take("PGQUORUM_RAFT_PORT", p.cfg.RaftPort, "is ")
+	if !p.cfg.InPlace {
+		take("PGQUORUM_RAFT_PORT", p.cfg.RaftPort, "is ")
+	}
 	take("PGQUORUM_API_PORT", p.cfg.APIPort, "is ")
 	if p.cfg.GatewayPort != 0 {
 		take(gatewayPort, p.cfg.GatewayPort, "is ")

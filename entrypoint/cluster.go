@@ -153,7 +153,13 @@ func (m *member) run(ctx context.Context, signals <-chan os.Signal) int {
 			}
 		}
 		var code int
-		if code, left = m.runNode(ctx, stop, reload); !left {
+		code, left = m.runNode(ctx, stop, reload)
+		if m.hasGrown {
+			if err := m.continueAsGrown(); err != nil {
+				m.log.Error("node exiting", "err", err)
+				return exitFailure
+			}
+		} else if !left {
 			return code
 		}
 	}
@@ -172,6 +178,7 @@ func (m *member) runNode(ctx context.Context, stop, reload <-chan struct{}) (cod
 	opt.Stop, opt.Reload = stop, reload
 	// lastEnd is the end of a cluster that this volume has left, which the node tells to members that have missed it.
 	opt.LastEnd, opt.Left = m.lastEnd, func() { left = true }
+	opt.Grown = func() { m.hasGrown = true }
 	code = node.Run(ctx, opt)
 	return code, left
 }
@@ -198,8 +205,8 @@ func (m *member) options() node.Options {
 			Witness: cfg.Witness(), Learner: cfg.Role == config.RoleLearner, Priority: cfg.Priority, LeaseMS: formed.LeaseMS, Mode: mode,
 			Degrade:     time.Duration(cfg.Degrade),
 			CommitLimit: time.Duration(cfg.CommitTimeout), KeepSlowPrimary: !cfg.ReplaceSlow,
-			Archive: cfg.Backup != "" && !cfg.Witness(),
-			Drain:   cfg.Drain, StopTimeout: cfg.StopTimeout, StopGuard: cfg.StopGuard, StopSmart: cfg.StopMode == "smart",
+			Archive: cfg.Backup != "" && !cfg.Witness(), InPlace: cfg.InPlace,
+			Drain: cfg.Drain, StopTimeout: cfg.StopTimeout, StopGuard: cfg.StopGuard, StopSmart: cfg.StopMode == "smart",
 			Rejoin: cluster.Rejoin{
 				NoRewind: !slices.Contains(cfg.Rejoin, "rewind"), NoClone: !slices.Contains(cfg.Rejoin, "clone"),
 			},
@@ -211,11 +218,12 @@ func (m *member) options() node.Options {
 			Node: cfg.Self.Name, Incarnation: m.id.incarnation,
 			ReplUser: cfg.ReplicationUser, ReplTLS: cfg.ReplicationTLS, ReplFrom: cfg.HBAReplication, ReservedPorts: reservedPorts(cfg),
 			Superuser: cfg.Postgres.User, Entrypoint: cfg.Entrypoint, KeepOld: cfg.RejoinKeep, Lost: m.ephemeralReason,
+			InPlace: inPlaceOptions(cfg),
 		},
 		// Old is data that was found on the volume, and Reread reads the settings again, for secrets that have changed.
 		Config: cfg, Formed: formed, RestoresOnce: m.restoresOnce, Old: m.old, Reread: m.reread,
 		Registered: m.id.markRegistered, KernelBoot: m.id.kernelBootID, PID1: children.Scope().Own,
-		Children: children, Log: m.log, LogQueue: m.logQueue,
+		Children: children, Log: m.log, LogQueue: m.logQueue, Report: m.report,
 		Reincarnate: func() (cluster.Incarnation, error) { return newIncarnation(m.stateDir, cfg.Role) },
 	}
 }
@@ -238,6 +246,9 @@ func tunedSettings(cfg config.Config, log *slog.Logger) func(user map[string]str
 // reservedPorts are those of our own listeners. config has compared them with Postgres' command line, but not with its files.
 func reservedPorts(cfg config.Config) map[int]string {
 	ports := map[int]string{cfg.RaftPort: "PGQUORUM_RAFT_PORT", cfg.APIPort: "PGQUORUM_API_PORT"}
+	if cfg.InPlace {
+		delete(ports, cfg.RaftPort)
+	}
 	for i := 0; i < 3 && cfg.GatewayPort != 0; i++ {
 		ports[cfg.GatewayPort+i] = "PGQUORUM_GATEWAY_PORT"
 	}

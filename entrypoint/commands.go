@@ -72,6 +72,7 @@ func hiddenCommands() map[string]handler {
 		strings.Join(gatewayproc.Args, " "): nodeGatewayCommand, "watchdog": watchdogCommand, "archive": archiveCommand,
 		"wal-get": walGetCommand, "entrypoint": entrypointCommand, "docs": docsCommand, scrub.Command: scrubCommand,
 		past.Command: restoreBesideCommand, "ports": portsCommand, "carry": carryCommand, tunnelproc.Command: tunnelsCommand,
+		guardianCommand: runGuardian, nodeCommand: runNodeInPlace,
 	}
 }
 

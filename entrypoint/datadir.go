@@ -208,7 +208,7 @@ func singleDataDir(ctx context.Context, env []string) (string, error) {
 // unknown.
 func volumeRequest(env []string, pgdata string) (volume.Request, bool) {
 	bin, err := binDir(env)
-	return volume.Request{DataDir: filepath.Clean(pgdata), Major: imageMajor(env, bin)}, pgdata != "" && err == nil
+	return volume.Request{DataDir: filepath.Clean(pgdata), Major: imageMajor(env, bin), InPlace: config.InPlace(env)}, pgdata != "" && err == nil
 }
 
 // inspectVolume inspects the volume, as the postgres user if root lacks CAP_DAC_OVERRIDE.

@@ -32,6 +32,7 @@ const (
 	modePassthrough runMode = iota // not a server: the image's entrypoint replaces this process
 	modeSingle                     // a standalone server, with us as PID 1
 	modeCluster                    // a member of a cluster
+	modeInPlace                    // a node in place
 )
 
 // helpFlags make the image's entrypoint skip initdb, in any position.
@@ -51,6 +52,8 @@ func dispatch(args, env []string) (runMode, []string) {
 	switch {
 	case !server || asksForHelp(args):
 		return modePassthrough, args
+	case config.InPlace(env):
+		return modeInPlace, args
 	case config.ClusterMode(env):
 		return modeCluster, args
 	}
@@ -71,7 +74,7 @@ func runCommand(ctx context.Context, in invocation) int {
 			return exitSignal + int(sig)
 		}
 		calls := func(arg string) bool { return strings.Contains(arg+readScript(arg), "docker-entrypoint.sh") }
-		if config.ClusterMode(in.env) && startsServer(args, in.env) {
+		if config.ClusterMode(in.env) && !config.InPlace(in.env) && startsServer(args, in.env) {
 			fmt.Fprintf(in.stderr, "error: command %q: would start a Postgres outside the cluster, although PGQUORUM_PEERS is set: "+
 				"begin the command with the word postgres, and put what has to run before it into PGQUORUM_PRESTART\n", args[0])
 			return exitConfig
@@ -82,6 +85,8 @@ func runCommand(ctx context.Context, in invocation) int {
 		return execEntrypoint(args, in.env, in.stderr)
 	case modeCluster:
 		return runClusterMode(ctx, args, in)
+	case modeInPlace:
+		return startInPlace(ctx, args, in)
 	case modeSingle:
 	}
 	return runSingle(ctx, args, in)
@@ -143,6 +148,9 @@ func readScript(path string) string {
 // execEntrypoint execs the image's entrypoint or our substitute. It returns only on failure.
 func execEntrypoint(args, env []string, stderr io.Writer) int {
 	e, err := findEntrypoint(env)
+	if config.InPlace(env) { // a script that starts a server gets to us again
+		env = withShimsFirst(env)
+	}
 	if err == nil {
 		err = syscall.Exec(e.path, append([]string{e.name}, append(e.args, args...)...), env)
 	}

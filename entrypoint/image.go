@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -80,9 +79,7 @@ func (e imageEntrypoint) emulateGosu(spec *proc.Spec, dataDir string) error {
 	return err
 }
 
-func withHome(env []string, home string) []string {
-	return append(slices.DeleteFunc(slices.Clone(env), func(kv string) bool { return strings.HasPrefix(kv, "HOME=") }), "HOME="+home)
-}
+func withHome(env []string, home string) []string { return withVariable(env, "HOME", home) }
 
 // entrypointCommand substitutes for the official entrypoint in images that lack it. A standalone server runs it as its
 // child, and it ends by exec'ing Postgres.

@@ -60,6 +60,7 @@ func saveKit(ctx context.Context, in invocation) (bool, error) {
 		return false, errors.New("this container is a gateway: run the command on each node")
 	}
 	asked := volume.Request{DataDir: setting("PGDATA"), StateDir: setting("PGQUORUM_STATE_DIR"), Major: imageMajor(in.env, bin)}
+	asked.InPlace = config.InPlace(in.env)
 	facts, err := volume.Inspect(asked)
 	if err != nil {
 		return false, err

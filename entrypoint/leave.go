@@ -84,6 +84,9 @@ func (c *leaveClient) run(ctx context.Context) error {
 		return err
 	}
 	c.report()
+	if config.InPlace(c.in.env) {
+		return nodeUser(c.stateDir).runAs(func() error { return departure.Tidy(c.stateDir) })
+	}
 	return nil
 }
 
@@ -91,12 +94,17 @@ func (c *leaveClient) findState() error {
 	getenv := c.in.call().Getenv
 	asked, ok := volumeRequest(c.in.env, getenv("PGDATA"))
 	hasSecret := config.Lookup(c.in.env, "PGQUORUM_SECRET")+config.Lookup(c.in.env, "PGQUORUM_SECRET_FILE") != ""
-	if !ok || !hasSecret || !config.ClusterMode(c.in.env) {
+	if !ok || (!hasSecret && !asked.InPlace) || !config.ClusterMode(c.in.env) {
 		return errors.New("leave: this container is not a data node of a cluster: run the command on the node whose volume is to keep the data, usually the first")
 	}
 	asked.StateDir = getenv("PGQUORUM_STATE_DIR")
 	facts, err := inspectVolume(asked)
-	c.stateDir = volume.FindLayout(asked, facts).StateDir
+	layout := volume.FindLayout(asked, facts)
+	c.stateDir = layout.StateDir
+	if err == nil && asked.InPlace && layout.DataDir != asked.DataDir {
+		return fmt.Errorf("leave: the data is in %s, and the plain server of this image would look in %s: "+
+			"add PGDATA=%[1]s to the service's environment in your compose file, and run docker compose up -d; then leave", layout.DataDir, asked.DataDir)
+	}
 	return err
 }
 
@@ -190,6 +198,14 @@ func (c *leaveClient) restoreOwner(home *origin.Origin) error {
 
 func (c *leaveClient) report() {
 	r := c.record
+	if config.InPlace(c.in.env) {
+		notes := ""
+		for _, note := range r.Notes {
+			notes += "note: " + note + "\n"
+		}
+		fmt.Fprint(c.in.stdout, withoutControls("Postgres runs as a plain server again, and no more backups are taken.\n"+notes+removeOverride))
+		return
+	}
 	text := "The cluster has ended. This node's volume has every commit.\n"
 	if r.End.MayLose {
 		text = "This node has left by itself. The other nodes may have newer commits, and may still serve.\n"

@@ -5,12 +5,12 @@
 //
 // Start with commands.go, the table of subcommands, and dispatch.go, which decides what "pgquorum run" starts: a
 // standalone server (single.go), a cluster member (cluster.go, then member.go and package node), or the image's own
-// entrypoint (image.go).
+// entrypoint (image.go). A node in place starts through inplace_start.go, and runs as inplace.go and inplace_node.go.
 //
 //   - Before Postgres starts: user.go chooses the user. ownership.go, hostdir.go, rundir.go, datadir.go and lock.go
 //     prepare and lock the directories, and identity.go identifies the volume. secrets.go reads the secrets, and
 //     prestart.go runs the user's own command.
-//   - Data with another past: origin.go (a single server's), format1.go (the first release's) and formermember.go (a
+//   - Data with another past: origin.go (a single server's), growth.go (a node's in place), format1.go (the first release's) and formermember.go (a
 //     cluster's, under a single server). restore.go is for data that comes from a backup.
 //   - Other subcommands: gateway*.go, leave.go with departure.go, past.go (an earlier state of the data), kit.go (saves
 //     the image's binaries for an upgrade), help.go and version.go.
@@ -21,6 +21,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path/filepath"
 	"runtime/debug"
 
 	"github.com/pgquorum/pgquorum/config"
@@ -39,6 +40,12 @@ const (
 )
 
 func main() {
+	if filepath.Base(os.Args[0]) == "postgres" {
+		os.Exit(standInForPostgres(os.Args[1:], os.Environ(), os.Stderr))
+	}
+	if config.InPlace(os.Environ()) {
+		_ = os.Setenv("PATH", pathWithShimsLast(os.Getenv("PATH"))) // the name is valid
+	}
 	// SQL can read files as the postgres user, including PGQUORUM_SECRET in our /proc/PID/environ. A standalone server
 	// has no such secret, and scripts there write to /proc/1/fd/1.
 	if len(os.Args) > 1 && (os.Args[1] != "run" || config.ClusterMode(os.Environ())) {

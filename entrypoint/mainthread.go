@@ -16,7 +16,7 @@ func releaseMainThread(args, env []string) {
 	isEntrypoint := len(args) > 0 && (args[0] == "run" || args[0] == "entrypoint")
 	if isEntrypoint {
 		mode, _ := dispatch(args[1:], env)
-		if mode == modePassthrough {
+		if mode == modePassthrough || mode == modeInPlace {
 			return
 		}
 	}

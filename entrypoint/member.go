@@ -20,6 +20,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/logqueue"
 	"github.com/pgquorum/pgquorum/internal/proc"
 	"github.com/pgquorum/pgquorum/node"
+	"github.com/pgquorum/pgquorum/node/guardian"
 	"github.com/pgquorum/pgquorum/pgctl/data/kit"
 	"github.com/pgquorum/pgquorum/pgformat/pgmajors"
 	"github.com/pgquorum/pgquorum/volume"
@@ -45,7 +46,8 @@ type member struct {
 
 	logQueue *logqueue.Queue
 	children *proc.Children
-	reread   secrets.Source // reads the secret files again
+	reread   secrets.Source        // reads the secret files again
+	report   func(guardian.Report) // only in place
 
 	lock          volumeLock
 	user          osUser
@@ -58,6 +60,8 @@ type member struct {
 	old           node.ExistingData // data to take into the cluster, or why the node stays inactive
 	volumeProblem string            // reported in the status
 	restoresOnce  bool              // cfg.Restore is that of PGQUORUM_RESTORE_ONCE
+
+	hasGrown bool // the last node has adopted the data of a node in place
 
 	origin    string            // where a single server has had the data; empty: nowhere, or recorded by an earlier start
 	departure *departure.Record // nil: there is none to attend to
@@ -111,8 +115,11 @@ func (m *member) prepare(ctx context.Context) error {
 	if err := m.makeDirectories(); err != nil {
 		return err
 	}
-	m.renewGuards()     // files that keep a replaced single server from creating an empty database
-	m.takeOverBackups() // chowns the backup directory for a restore
+	if err := m.user.runAs(m.prepareGrowth); err != nil {
+		return err
+	}
+	m.renewGuards() // files that keep a replaced single server from creating an empty database
+	m.takeOverBackups()
 	m.installExtension()
 	if err := m.runPrestart(ctx); err != nil {
 		return err

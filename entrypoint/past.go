@@ -80,6 +80,7 @@ func findPrograms(in invocation) (volume.Layout, past.Programs, error) {
 	}
 	call := in.call()
 	asked := volume.Request{DataDir: filepath.Clean(cmp.Or(call.Getenv("PGDATA"), defaultHome+"/data")), StateDir: call.Getenv("PGQUORUM_STATE_DIR"), Major: imageMajor(in.env, bin)}
+	asked.InPlace = config.InPlace(in.env)
 	facts, err := inspectVolume(asked)
 	if err != nil {
 		return volume.Layout{}, past.Programs{}, err

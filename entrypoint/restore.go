@@ -3,6 +3,9 @@
 package main
 
 import (
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/pgquorum/pgquorum/backup/restoreorder"
@@ -34,15 +37,24 @@ func (m *member) readRestoreOrder() error {
 }
 
 // takeOverBackups gives a backup directory to the user of Postgres, whose UID init cannot know. Backups that were fetched
-// from elsewhere belong to whoever copied them. A share may forbid the change and yet be readable, so the restore has the
-// last word.
+// from elsewhere belong to whoever copied them, and so do those of a project that was copied or chowned. A share may
+// forbid the change and yet be usable, so the backups have the last word.
 func (m *member) takeOverBackups() {
 	dir, isDirectory := strings.CutPrefix(m.cfg.Backup, "file://")
-	if !m.restoresOnce || !isDirectory {
+	if !isDirectory {
 		return
 	}
-	err := m.user.chown(dir, true)
-	if err != nil {
+	// A walk through all backups would delay each start.
+	first, _ := filepath.Glob(filepath.Join(dir, "*"))
+	isForeign := func(path string) bool {
+		info, err := os.Lstat(path)
+		return err == nil && info.IsDir() && ownerUID(info) != m.user.UID && info.Name() != "lost+found"
+	}
+	isOurs := m.cfg.InPlace || m.cfg.AdoptFrom != "" || m.cfg.OriginalNode != "" // init has created it
+	if !m.restoresOnce && (!isOurs || !slices.ContainsFunc(append(first, dir), isForeign)) {
+		return
+	}
+	if err := m.user.chown(dir, true); err != nil {
 		m.log.Warn("configuration", "reason", err.Error())
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"runtime/pprof"
-	"strings"
 	"syscall"
 	"time"
 
@@ -121,16 +120,10 @@ func (r *signalRelay) warnOnError(err error) {
 	}
 }
 
-// serverRuns reports whether the child, at first the image's entrypoint, has exec'd Postgres. It checks the process
-// name, because nothing else of another user's process is readable without a capability.
+// serverRuns reports whether the child, at first the image's entrypoint, has exec'd Postgres.
 func (r *signalRelay) serverRuns() bool {
 	p, there := procfs.NewReader().Stat(r.child.Pid())
-	return there && isServer(p)
-}
-
-func isServer(p procfs.Process) bool {
-	name := p.Comm()
-	return name == "postgres" || name == "postmaster" || strings.HasPrefix(name, ".postgres") // a nix wrapper's
+	return there && p.IsPostgres()
 }
 
 // finish returns the exit code. After a stop during the first start it also stops the temporary server of the
@@ -172,7 +165,7 @@ func orphanServers() []procfs.Process {
 	}
 	var servers []procfs.Process
 	for _, p := range procfs.ChildrenOf(all, os.Getpid()) {
-		if isServer(p) && !p.Dead() {
+		if p.IsPostgres() && !p.Dead() {
 			servers = append(servers, p)
 		}
 	}

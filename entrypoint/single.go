@@ -8,7 +8,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -102,7 +101,7 @@ func withPGDATA(env []string, pgdata string) []string {
 	if pgdata == config.Lookup(env, "PGDATA") {
 		return env
 	}
-	return append(slices.DeleteFunc(slices.Clone(env), func(kv string) bool { return strings.HasPrefix(kv, "PGDATA=") }), "PGDATA="+pgdata)
+	return withVariable(env, "PGDATA", pgdata)
 }
 
 // removeStalePIDFiles removes the lock files of a killed server, unless their PID is still a postgres: Postgres would

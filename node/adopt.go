@@ -40,6 +40,8 @@ type ExistingData struct {
 	Guard   func() error
 	Missing string // why the node may join a cluster, but forms no empty one
 
+	Plain bool // Postgres runs without this node, and Waits is why (PROTOCOL 27.6)
+
 	Left bool // the user has ended its cluster with `pgquorum leave`, so Waits is all that the status has to say
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/durable"
 	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/pgctl/data/adopted"
 	"github.com/pgquorum/pgquorum/volume"
 	"github.com/pgquorum/pgquorum/volume/origin"
 )
@@ -40,7 +41,9 @@ func (a *adoption) recoverKilled(ctx context.Context) error {
 	if resumes && origin.HasPostmaster(dir) { // it may be a new one
 		return durable.Remove(marker)
 	}
-	if !resumes && !a.oldServer.Killed(dir, Now()) {
+	// The container of a node in place held the lock that this node has now.
+	wasInPlace := adopted.RanInPlace(dir) && fsinfo.HasEntry(filepath.Join(dir, "postmaster.pid"))
+	if !resumes && !wasInPlace && !a.oldServer.Killed(dir, Now()) {
 		if a.oldServer.Watching() {
 			return fmt.Errorf("the old server on %s is stopping; if it was killed meanwhile, this node recovers its data after %s", dir, origin.SilenceLimit)
 		}

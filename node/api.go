@@ -43,6 +43,7 @@ func (a apiNode) observe() *view.View {
 	// The node is in no cluster, and f says what it waits for. Aside means that an operator has to decide.
 	if f := n.forming.Load(); f != nil {
 		v.Forming, v.Aside = f.why, f.inactive
+		v.Plain = n.opt.Old.Plain
 		if n.opt.Old.Left { // `pgquorum leave` has ended its cluster
 			v.Forming, v.Aside = n.opt.Old.Waits, true
 		}

@@ -6,12 +6,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/agent/form"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/raft"
 	"github.com/pgquorum/pgquorum/raft/fsm"
@@ -33,6 +35,8 @@ import (
 // errNotFormed stops a node after PGQUORUM_BOOTSTRAP_TIMEOUT.
 var errNotFormed = errors.New("the cluster was not formed in time (PGQUORUM_BOOTSTRAP_TIMEOUT)")
 
+const withdrawn = "pgquorum leave has run here: remove the override file, or restart this container"
+
 // The reason why bootstrap waits is logged when it changes, and periodically.
 const (
 	waitLogInterval    = time.Minute
@@ -43,11 +47,24 @@ const (
 // its offer or an existing cluster has answered. stopped reports a stop request before that. n.entry.begin fails if
 // `pgquorum leave` has come first, after which the node must enter no cluster.
 func (n *node) bootstrap(ctx context.Context) (stopped bool, err error) {
+	if n.growth().Grows() && !raft.Exists(n.raftDir()) {
+		return n.grow(ctx)
+	}
+	if n.growth().Grows() {
+		if err := n.finishGrowth(ctx); err != nil {
+			return false, err
+		}
+	}
 	if stopped, err := n.mount.await(ctx); stopped || err != nil {
 		return stopped, err
 	}
 	if raft.Exists(n.raftDir()) {
 		return false, nil
+	}
+	if n.inPlace != nil && n.opt.Config.AdoptChecksums && fsinfo.HasEntry(filepath.Join(n.opt.Postgres.DataDir, "PG_VERSION")) {
+		if stopped, err := n.adoption.enableChecksums(ctx); stopped || err != nil {
+			return stopped, err
+		}
 	}
 	if g, err := n.files.genesis(); err == nil { // the last start ended between writing this file and raft's state
 		if !n.entry.begin() {
@@ -68,6 +85,9 @@ func (n *node) bootstrap(ctx context.Context) (stopped bool, err error) {
 	offer, err := n.makeOffer(ctx)
 	if err != nil {
 		return false, err
+	}
+	if offer.Waits != "" && n.inPlace != nil {
+		return false, errors.New(offer.Waits)
 	}
 	if n.mayRestoreEarly(offer) {
 		n.earlyRestore = beginEarlyRestore(ctx, n.server.restoreSteps(), n.log)
@@ -120,7 +140,7 @@ func (n *node) exchangeOffers(ctx context.Context, offer cluster.Offer) (stopped
 			if n.entry.begin() {
 				return n.enter(ctx, r)
 			}
-			why = "form a cluster: pgquorum leave has run here: remove the override file, or restart this container"
+			why = "form a cluster: " + withdrawn
 		}
 		reason := waitReason{why: why, inactive: r != nil}.asWitness(n.opt.Agent.Witness, f.Offers())
 		n.reportWaiting(&logged, reason)

@@ -130,13 +130,15 @@ func (n *node) watchers() []component {
 	if s := n.server; s != nil {
 		observed := n.ticker.subscribe()
 		list = append(list, component{"postgres", infallible(func(ctx context.Context) { s.observe(ctx, observed) })})
-		list = append(list, component{"disk space", infallible(s.watchSpace)}, component{"tablespaces", infallible(s.watchTablespaces)},
-			component{"wal archive", infallible(s.maintainWALArchive)})
-		list = append(list, component{"autovacuum counters", infallible(s.rebuildCounters)}, component{"scratch", infallible(n.sweepScratch)})
+		list = append(list, component{"disk space", infallible(s.watchSpace)}, component{"scratch", infallible(n.sweepScratch)})
+		list = append(list, component{"autovacuum counters", infallible(s.rebuildCounters)})
 		list = append(list, component{"file access", infallible(fileWatcher{s.files, n.pulse.After, n.loop.Post, &n.fresh.files}.run)})
-		list = append(list, component{"store for standby clusters", infallible(n.demotion.publishStore)})
-		// These two check that clients get through the gateways, and that the nodes' Postgres ports are open.
-		list = append(list, component{"entrance", infallible(entranceWatch{n}.run)}, component{"ports", infallible(portWatcher{n}.run)})
+		if n.inPlace == nil {
+			list = append(list, component{"tablespaces", infallible(s.watchTablespaces)}, component{"wal archive", infallible(s.maintainWALArchive)})
+			list = append(list, component{"store for standby clusters", infallible(n.demotion.publishStore)})
+			// These two check that clients get through the gateways, and that the nodes' Postgres ports are open.
+			list = append(list, component{"entrance", infallible(entranceWatch{n}.run)}, component{"ports", infallible(portWatcher{n}.run)})
+		}
 		list = append(list, component{"scrub", infallible(func(ctx context.Context) { s.pages.Run(ctx) })})
 		// This notices checks that hang or keep failing, which the agent would take for no change.
 		list = append(list, component{"freshness", infallible(func(ctx context.Context) { n.fresh.watch(ctx, n.pulse.After, n.loop.Post) })})

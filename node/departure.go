@@ -78,7 +78,7 @@ func (l leaving) Withdraw() bool {
 // nodes' image. But a node also runs the data of an older major version, with the binaries that it has saved.
 func (l leaving) checkImage() error {
 	image, data := l.n.server.pg.Majors() // a witness has refused the command earlier
-	swapped := l.n.opt.Config.AdoptFrom != ""
+	swapped := l.n.opt.Config.AdoptFrom != "" || l.n.opt.Config.InPlace
 	if !swapped || data == 0 || data == image {
 		return nil
 	}

@@ -11,6 +11,7 @@
 //   - restoreorder.go carries out an order to restore a backup only once, and earlyrestore.go downloads one during bootstrap.
 //   - follow.go, demotion.go and succession.go are for standby clusters, and departure.go for the way back to one server.
 //   - datamount*.go holds the nodes of a swapped project back if the user has exchanged its data mount.
+//   - inplace.go is a node in the user's own service, which package guardian runs. growth.go makes it one of several.
 //   - format1.go opens a volume of the first release. statefiles.go and walmark.go are the node's other durable files.
 //
 // Between the agent and the world:

@@ -8,12 +8,16 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/internal/proc"
+	"github.com/pgquorum/pgquorum/pgctl/data/kit"
 )
 
 const (
@@ -31,6 +35,7 @@ type kitSaver struct {
 	serving func() bool // the cluster's primary
 	save    func(context.Context) error
 	log     *slog.Logger
+	grace   time.Duration // for how long it goes on at the node's exit
 
 	ran time.Duration // for how long Postgres was seen running
 }
@@ -41,13 +46,17 @@ func (n *node) kitComponents() []component {
 	}
 	serving := func() bool { return apiNode{n}.View().ServingPrimary() != 0 }
 	k := &kitSaver{running: n.pg.Running, serving: serving, save: n.runKitCommand, log: n.log}
+	// The copy of an earlier image runs the data too, so a restart need not wait for a comparison with it.
+	if _, data := n.server.pg.Majors(); !fsinfo.HasEntry(filepath.Join(n.opt.Postgres.StateDir, kit.Dir, strconv.Itoa(data))) {
+		k.grace = kitGrace
+	}
 	return []component{{"kit", infallible(k.run)}}
 }
 
 // run returns when the kit is saved, or shortly after ctx ends. The node may be stopping for the very image that needs
 // the kit, so one that has run Postgres still tries to finish it.
 func (k *kitSaver) run(ctx context.Context) {
-	lasting, cancel := withGrace(ctx, kitGrace)
+	lasting, cancel := withGrace(ctx, k.grace)
 	defer cancel()
 	for retry := kitFirstRetry; ; retry = min(2*retry, kitLastRetry) {
 		k.awaitTurn(ctx)

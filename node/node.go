@@ -33,6 +33,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/procfs"
 	"github.com/pgquorum/pgquorum/node/archive"
 	"github.com/pgquorum/pgquorum/node/gatewayproc"
+	"github.com/pgquorum/pgquorum/node/guardian"
 	"github.com/pgquorum/pgquorum/node/operator"
 	"github.com/pgquorum/pgquorum/node/sockets"
 	"github.com/pgquorum/pgquorum/node/watchdog"
@@ -70,6 +71,9 @@ type Options struct {
 
 	LastEnd *cluster.Demotion // of the cluster that the volume has left; nil: none
 	Left    func()            // called before Run returns if pgquorum leave has ended the cluster; may be nil
+
+	Grown  func()                // called before Run returns if it has adopted the data of a node in place
+	Report func(guardian.Report) // called before Run returns on a node in place
 
 	Children *proc.Children
 	Stop     <-chan struct{} // a value for each request to stop
@@ -109,6 +113,7 @@ type node struct {
 	followSeed string                         // stands for the cluster's secret seed in a standby cluster
 	standby    atomic.Pointer[standbyCluster] // nil: it is not following now
 	demotion   demotion
+	inPlace    *inPlace   // nil: this is no node in place
 	mount      *dataMount // nil: no node has the data mount of a swapped project on this host
 	entry      entry      // entering a cluster and an earlier pgquorum leave exclude each other
 
@@ -196,6 +201,13 @@ func (n *node) runToExit(ctx context.Context) int {
 	if errors.Is(err, errDemoted) {
 		return exitOK
 	}
+	if errors.Is(err, errGrown) {
+		n.opt.Grown()
+		return exitOK
+	}
+	if n.opt.Config.InPlace {
+		return n.reportInPlace(code, err)
+	}
 	if err != nil {
 		if errors.Is(err, raft.ErrCorrupt) {
 			err = fmt.Errorf("%w%s", err, damagedFix)
@@ -258,7 +270,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 		n.opt.Old.Waits = why
 		return n.runInactive(ctx)
 	}
-	if !n.opt.Agent.Witness { // a witness has nothing to kill
+	if n.needsWatchdog() {
 		if err := n.startWatchdog(dogCtx); err != nil {
 			return exitFailure, err
 		}
@@ -280,7 +292,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 	}
 	if err := n.startRaft(); err != nil {
 		// With a corrupt raft log, the node may wait until it can join again as a different member.
-		if s := (succession{n}); errors.Is(err, raft.ErrCorrupt) && s.allowed() {
+		if s := (succession{n}); errors.Is(err, raft.ErrCorrupt) && n.inPlace == nil && s.allowed() {
 			err = s.run(ctx, err)
 		}
 		_ = n.tr.Load().Close(true)
@@ -288,12 +300,12 @@ func (n *node) run(ctx context.Context) (int, error) {
 	}
 	code, err := n.runAgent(ctx)
 	// The watchdog is about to exit, and this process may still block on its log.
-	if err != nil && !errors.Is(err, errRecover) {
+	if err != nil && !errors.Is(err, errRecover) && n.inPlace == nil {
 		_ = n.pg.Kill()
 	}
 	_ = n.tr.Load().Close(err == nil) // goodbye only after a planned stop (PROTOCOL 6.1)
 	_ = n.raft.Close()
-	if err == nil {
+	if err == nil && code != agent.ExitOutdatedState {
 		n.finishBackups() // archive the last WAL; peers no longer wait for us
 		n.finishKit()
 	}
@@ -354,12 +366,16 @@ func (n *node) prepare(ctx context.Context) error {
 	// The watchdog holds a copy of each link's socket, so that peers can take the end of a link for the container's
 	// death.
 	var holder transport.Holder
-	if !o.Agent.Witness { // only the death of a primary needs to be that certain (PROTOCOL 6.2.b)
+	if n.needsWatchdog() { // only the death of a primary needs to be that certain (PROTOCOL 6.2.b)
 		holder = n
+	}
+	listen := net.JoinHostPort(o.Config.Listen, strconv.Itoa(o.Config.Self.Port))
+	if o.Config.InPlace {
+		listen = ""
 	}
 	n.links.openBook()
 	tr, err := transport.New(transport.Options{
-		Self: o.Agent.Name, Listen: net.JoinHostPort(o.Config.Listen, strconv.Itoa(o.Config.Self.Port)), Peers: n.links.peers,
+		Self: o.Agent.Name, Listen: listen, Peers: n.links.peers,
 		ServerTLS: server, CurrentClientTLS: own.clientTLS, Hello: n.hello, Accept: n.acceptLink,
 		Handler: n.links, Mismatch: n.links.mismatch, Holder: holder, Guest: n.announceFormat1(server), Logger: n.log,
 		Doubt: n.currentDoubt, Pulse: &n.pulse, OtherAddresses: n.links.otherAddresses, Divert: n.tunnels.diversions(),
@@ -385,7 +401,7 @@ func (n *node) machineOptions() agent.Options {
 	if c, err := wal.ReadControl(n.opt.Postgres.DataDir); err == nil && c.State == wal.StateShutDown {
 		o.StoppedFor = time.Since(c.CheckpointTime)
 	}
-	o.Watchdog = n.watchdog.Load() != nil
+	o.Watchdog = n.watchdog.Load() != nil || o.InPlace
 	return o
 }
 
@@ -423,6 +439,10 @@ func (n *node) forwardEvents(ctx context.Context) {
 		case <-n.opt.Reload:
 			n.reload()
 		case x := <-n.pg.Exits():
+			if n.inPlace != nil { // the container ends with its server, as before the swap
+				n.inPlace.exit.Store(&x.Status)
+				n.loop.Post(agent.StopRequested{})
+			}
 			n.loop.Post(exitEvent(x))
 		}
 	}

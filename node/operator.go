@@ -27,7 +27,7 @@ type operatorNode struct{ apiNode }
 func newOperator(n *node) *operator.Service {
 	a := n.opt.Agent
 	o := operator.Options{
-		Name: a.Name, Witness: a.Witness, DataDir: n.opt.Postgres.DataDir, BootID: a.Boot.ID, Node: operatorNode{apiNode{n}}, Config: n.pg,
+		Name: a.Name, Witness: a.Witness, InPlace: a.InPlace, DataDir: n.opt.Postgres.DataDir, BootID: a.Boot.ID, Node: operatorNode{apiNode{n}}, Config: n.pg,
 		Process: nodeSecrets{n}, Departure: leaving{n},
 		LoadBlocks: func(ctx context.Context, b cluster.Blocks) (int, error) { return n.server.cache.Load(ctx, b) },
 	}

@@ -315,6 +315,10 @@ func (n *node) openPostgres() error {
 	n.server.restoreSite = pgctl.RestoreSiteOf(p)
 	n.server.copyUpgrade = pgctl.CopyUpgradeOf(p)
 	n.idAges = pgctl.IDAgesOf(p)
+	if o.InPlace != nil {
+		n.inPlace = &inPlace{pg: pgctl.InPlaceOf(p), fail: n.fail}
+		n.pg, n.server.pg = n.inPlace.pg, n.inPlace.pg
+	}
 	if err := n.openTunnels(p); err != nil {
 		return err
 	}

@@ -61,7 +61,7 @@ func (n *node) startRaft() error {
 	if err != nil {
 		return err
 	}
-	if foundsAlone(n.fsm.State(), o.Agent.Self) { // no other node could win, so raft's election timeout would only be a delay
+	if o.Agent.InPlace || foundsAlone(n.fsm.State(), o.Agent.Self) { // no other node could win, so raft's election timeout would only be a delay
 		return n.raft.Campaign()
 	}
 	return nil

@@ -75,7 +75,13 @@ func (s *localServer) stop(ctx context.Context, t agent.Task) (agent.Result, err
 	// Patience is for a smart shutdown, and Timeout for the fast one. Postgres is then killed, unless the shutdown has
 	// advanced within Idle, and has taken less than Longest.
 	spec := pgctl.StopSpec{Patience: t.Patience, Timeout: max(t.Shutdown, agent.ShutdownLimit), Idle: t.Idle, Longest: t.Longest}
-	if _, err := s.pg.Stop(ctx, spec); err != nil {
+	var err error
+	if p := s.n.inPlace; p != nil {
+		err = p.pg.ShutDown(context.WithoutCancel(ctx))
+	} else {
+		_, err = s.pg.Stop(ctx, spec)
+	}
+	if err != nil {
 		return agent.Result{}, err
 	}
 	r, err := s.inspect(context.WithoutCancel(ctx))        // cancellation only cuts a smart shutdown short: Postgres has stopped

@@ -29,7 +29,7 @@ func (s *localServer) maintain(ctx context.Context, t agent.Task) (agent.Result,
 	}
 	var err, checkErr, raiseErr error
 	r.Problems, checkErr = s.pg.Problems(ctx, t.Primary) // first: they may make the next steps fail
-	if t.Primary {
+	if t.Primary && s.n.inPlace == nil {                 // no standby is waited for
 		r.Raised, raiseErr = s.maintainSyncCommit(ctx, t.Settings.Async)
 	}
 	if r.Kept, err = s.pg.EnsureSlots(ctx, t.Members); err == nil { // Kept is the WAL retained for absent members
@@ -84,7 +84,7 @@ func (s *localServer) maintainLogicalSlots(ctx context.Context, t agent.Task, r 
 // maintainSettings restores the rules, settings and roles that pgquorum manages.
 func (s *localServer) maintainSettings(ctx context.Context, t agent.Task) error {
 	pg := s.pg
-	if s.n.follower != nil { // in a standby cluster, our sessions may have logged in as a superuser of the source
+	if s.n.follower != nil && s.n.inPlace == nil { // in a standby cluster, our sessions may have logged in as a superuser of the source
 		if err := pg.ReturnBorrowedRole(ctx); err != nil {
 			return err
 		}
@@ -146,7 +146,7 @@ func (s *localServer) restoreWALInitZero(ctx context.Context, t agent.Task) erro
 // comparePassword warns once after each admission if POSTGRES_PASSWORD is not the superuser's password. Only initdb
 // uses the variable.
 func (s *localServer) comparePassword(ctx context.Context) error {
-	if !s.comparePasswordDue.Swap(false) {
+	if !s.comparePasswordDue.Swap(false) || s.n.inPlace != nil {
 		return nil
 	}
 	why, err := s.pg.SuperuserMismatch(ctx)
@@ -166,7 +166,9 @@ func (s *localServer) checkVersions(ctx context.Context, t agent.Task, progress 
 	}
 	found, indexes, err := s.pg.CompareVersions(ctx, job, progress)
 	var inherited []string
-	if t.Primary && err == nil {
+	if s.n.inPlace != nil { // these matter only to standbys
+		found.Lowered, found.NotCopied = nil, nil
+	} else if t.Primary && err == nil {
 		inherited, err = s.n.adoption.findings(ctx, found.Unlogged) // advice about data taken over from a single server
 	}
 	return agent.Result{

@@ -33,6 +33,9 @@ func (s *shell) Work(ctx context.Context, t agent.Task, progress func(string)) (
 		result = "error"
 	}
 	s.n.counters.Task(string(t.Kind), result, Now()-begun)
+	if result == "error" {
+		s.n.inPlace.taskFailed(ctx, t.Kind, err)
+	}
 	// Every result tells the agent on which port others reach Postgres, and whether its lock table was full.
 	r.Port, r.NoLocks = cmp.Or(s.n.opt.Config.AdvertisePort, server.pg.Port()), pgctl.IsOutOfMemory(err)
 	return r, err

@@ -19,6 +19,9 @@ import (
 // It also holds a copy of the socket of each link to a peer. A link then closes only when the kernel kills the whole
 // container, so peers can take its end for evidence that Postgres is dead, and fail over without waiting for the lease.
 
+// needsWatchdog reports whether this node may have to keep its Postgres from writing beside another primary.
+func (n *node) needsWatchdog() bool { return !n.opt.Agent.Witness && !n.opt.Agent.InPlace }
+
 // startWatchdog keeps a watchdog running, and tells the agent whenever there is none.
 func (n *node) startWatchdog(ctx context.Context) error {
 	first := make(chan error, 1)
@@ -82,6 +85,9 @@ const watchdogArmTimeout = 10 * time.Second
 // waitWatchdogArmed waits until the watchdog has confirmed the deadline of this lease (PROTOCOL 4.5.c). After a crash
 // of Postgres the watchdog is a new one too, which may not have heard of the lease yet.
 func (s *localServer) waitWatchdogArmed(ctx context.Context) error {
+	if !s.n.needsWatchdog() {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, watchdogArmTimeout)
 	defer cancel()
 	return pollUntil(ctx, func() error {

@@ -87,7 +87,7 @@ func adopt(a Request, l Layout, from string) error {
 // staysBehind reports whether an entry in a volume's root is not part of the data directory there.
 func (l Layout) staysBehind(f Facts, path string) bool {
 	others := slices.ContainsFunc(f.Data, func(d Data) bool { return config.Inside(d.Path, path) })
-	return filepath.Base(path) == "lost+found" || others || config.Inside(l.DataDir, path) || config.Inside(l.StateDir, path) || isMountPoint(f.Mounts, path)
+	return filepath.Base(path) == "lost+found" || filepath.Base(path) == origin.NodeDir || others || config.Inside(l.DataDir, path) || config.Inside(l.StateDir, path) || isMountPoint(f.Mounts, path)
 }
 
 // MoveInterrupted reports whether a move of old data into this directory was interrupted.

@@ -64,6 +64,7 @@ func inspect(a Request, mounts []Mount, home string) (Facts, error) {
 		if found {
 			f.add(d)
 		}
+		f.inspectPlaced(path)
 		state := filepath.Join(path, stateName) // pointless but harmless if path is a data directory
 		for _, state := range []string{state, filepath.Join(filepath.Dir(path), stateName), a.StateDir} {
 			if fsinfo.Resolves(filepath.Join(state, identityFile)) && !slices.Contains(f.States, state) {
@@ -83,7 +84,7 @@ func inspect(a Request, mounts []Mount, home string) (Facts, error) {
 // add records a data directory once, although links and mounts may show it at several paths. It prefers a path without
 // links.
 func (f *Facts) add(d Data) {
-	i := slices.IndexFunc(f.Data, func(known Data) bool { return sameFile(known.Path, d.Path) })
+	i := slices.IndexFunc(f.Data, func(known Data) bool { return fsinfo.Same(known.Path, d.Path) })
 	if i < 0 {
 		f.Data = append(f.Data, d)
 		return
@@ -99,12 +100,6 @@ func (f *Facts) add(d Data) {
 	f.Same[d.Path] = f.Data[i].Path
 }
 
-func sameFile(a, b string) bool {
-	x, errA := os.Stat(a)
-	y, errB := os.Stat(b)
-	return errA == nil && errB == nil && os.SameFile(x, y)
-}
-
 // dataDirFile holds the path of the data directory, relative to the state directory.
 const dataDirFile = "datadir"
 
@@ -118,6 +113,10 @@ func (f *Facts) readStateDir(state string) {
 			f.Used[state] = used
 		}
 	}
+	f.readKits(state)
+}
+
+func (f *Facts) readKits(state string) {
 	kits, _ := os.ReadDir(filepath.Join(state, kit.Dir))
 	for _, k := range kits {
 		f.Kits[state] = append(f.Kits[state], k.Name())

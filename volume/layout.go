@@ -43,6 +43,7 @@ type Request struct {
 	Node     string
 	Member   bool // of a cluster: the image may be newer than the data (PROTOCOL 20)
 
+	InPlace   bool   // PGQUORUM_IN_PLACE
 	Ephemeral bool   // PGQUORUM_ALLOW_EPHEMERAL
 	Replaces  string // PGQUORUM_ADOPT_FROM
 }
@@ -56,6 +57,7 @@ type Facts struct {
 	Kits   map[string][]string // the major versions whose binaries each state directory has
 	Real   map[string]string   // paths that symbolic links redirect, and their targets
 	Same   map[string]string   // aliases of the directories in Data, and their paths there
+	Placed []Placed            // the states of nodes in place
 
 	// Only for Request.Replaces.
 	guarded map[string]bool     // directories whose data has moved into a cluster
@@ -89,6 +91,9 @@ func (f Facts) dataAt(name string) *Data {
 // /var/lib/postgresql/data, as for images up to 17, Docker puts an anonymous one at /var/lib/postgresql. Both
 // directories then go on the user's volume.
 func FindLayout(a Request, f Facts) Layout {
+	if a.InPlace {
+		return layoutInPlace(a, f)
+	}
 	l := Layout{DataDir: a.DataDir, StateDir: f.stateDir(a, a.DataDir)}
 	if below, ok := strings.CutPrefix(a.DataDir, volumeRoot+"/"); ok && a.StateDir == "" && isMountPoint(f.Mounts, legacyVolumeRoot) &&
 		versionedDataDir.MatchString(a.DataDir) && !config.Inside(a.DataDir, legacyVolumeRoot) {

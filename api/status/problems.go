@@ -68,6 +68,10 @@ func (d *Doc) count(roles ...string) int {
 }
 
 func (d *Doc) clusterProblems() (l cluster.Problems) {
+	if d.Phase == PhasePlain {
+		const summary = "Postgres runs without pgquorum, so no backups are taken: "
+		return cluster.Problems{{Code: cluster.ProblemPlain, Severity: cluster.SeverityError, Node: cluster.NodeName(d.Node), Summary: summary + d.Forming}}
+	}
 	// A standby cluster follows another site, and has no primary by design.
 	if d.Primary == "" && d.Phase != PhaseFollowing {
 		l.Add(cluster.ProblemNoPrimary, cluster.SeverityCritical, "there is no primary: "+d.WhyNoPrimary(), "")

@@ -229,6 +229,7 @@ const (
 	PhaseForming   = "forming"   // bootstrapping or joining a cluster
 	PhaseFollowing = "following" // part of a standby cluster
 	PhaseWaiting   = "waiting"   // inactive until an operator decides about its volume
+	PhasePlain     = "plain"     // Postgres runs without its node in place; Forming is why
 	PhaseRemoved   = "removed"   // removed from the cluster; Forming explains how to rejoin
 )
 

@@ -28,6 +28,8 @@ func describePrimary(d status.Doc) string {
 		return "none: this standby cluster serves only reads until pgquorum promote"
 	case d.Phase == status.PhaseRemoved:
 		return "unknown: run pgquorum status on another node"
+	case d.Phase == status.PhasePlain:
+		return d.Node + ", as a plain server"
 	case d.Phase == status.PhaseWaiting:
 		return "none, and this node waits: " + d.Forming
 	case d.Forming != "":

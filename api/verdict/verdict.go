@@ -89,6 +89,8 @@ func judge(d status.Doc, all []Finding) (Level, string) {
 	switch {
 	case d.Phase == status.PhaseRemoved:
 		return Error, "no longer includes " + d.Node
+	case d.Phase == status.PhasePlain:
+		return Error, "needs attention: no backups are taken"
 	case d.Phase == status.PhaseWaiting:
 		return Error, "needs attention: " + d.Node + " is not in service"
 	case worst.Code == cluster.ProblemNoPrimary:

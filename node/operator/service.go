@@ -8,6 +8,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -55,6 +56,7 @@ type Node interface {
 type Options struct {
 	Name    cluster.NodeName
 	Witness bool
+	InPlace bool
 	DataDir string
 	BootID  uint64 // identifies this start of the node
 	Node    Node
@@ -104,6 +106,9 @@ func handlers() map[cluster.Op]handler {
 
 // Execute executes a request, and waits for its result. An error means that ctx has ended first.
 func (s *Service) Execute(ctx context.Context, r cluster.Request) (cluster.Response, error) {
+	if s.opt.InPlace && slices.Contains(needSeveralNodes, r.Op) {
+		return refusal(fmt.Errorf("%s is for several nodes: to get them, repeat pgquorum init with --nodes 3 or --hosts", r.Op)), nil
+	}
 	switch r.Op {
 	case cluster.OpLogLevel, cluster.OpAcceptSecret:
 		return processes{s}.change(ctx, r), nil
@@ -154,6 +159,11 @@ func (s *Service) execute(ctx context.Context, r cluster.Request) (cluster.Respo
 	res, err := s.pending.roundTrip(ctx, withSeed(r), s.node.Submit)
 	res.Msg = s.lossNotes(ctx, r, res) + res.Msg
 	return res, err
+}
+
+// needSeveralNodes are the commands that would leave a node in place without its data, or with a second member.
+var needSeveralNodes = []cluster.Op{
+	cluster.OpAdd, cluster.OpRotateKeys, cluster.OpDemote, cluster.OpRecover, cluster.OpReinit, cluster.OpMakeRoom, cluster.OpAcceptSecret,
 }
 
 // Answer delivers the response of the agent or of a peer.

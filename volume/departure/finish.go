@@ -10,9 +10,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 
 	"github.com/pgquorum/pgquorum/internal/durable"
 	"github.com/pgquorum/pgquorum/pgctl/data/adopted"
+	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 	"github.com/pgquorum/pgquorum/volume/origin"
 )
 
@@ -79,7 +81,7 @@ func (r *Record) advance(ctx context.Context, stateDir string, clean Cleaner) (e
 
 // keptCopies names the directories that may hold rows which the database lacks.
 func (r *Record) keptCopies(stateDir string) (notes []string) {
-	dirs, _ := filepath.Glob(r.DataDir + ".*")
+	dirs, _ := filepath.Glob(datadir.Sibling(r.DataDir, stateDir, "*"))
 	for _, dir := range append(dirs, filepath.Join(stateDir, "diverged"), filepath.Join(stateDir, "foreign")) {
 		if entries, _ := os.ReadDir(dir); len(entries) > 0 {
 			notes = append(notes, dir+" has data that the cluster replaced or discarded: delete it if you do not need it")
@@ -96,9 +98,14 @@ var (
 )
 
 // clearState deletes the member's identity, and all that belongs to it.
-func clearState(stateDir string) error {
+func clearState(stateDir string) error { return clearStateExcept(stateDir, "") }
+
+func clearStateExcept(stateDir, kept string) error {
 	entries, err := os.ReadDir(stateDir)
 	for _, e := range entries {
+		if e.Name() == kept {
+			continue
+		}
 		if name := e.Name(); slices.Contains(memberDirs, name) || (!e.IsDir() && !slices.Contains(keptFiles, name)) {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(stateDir, name)))
 		}
@@ -126,4 +133,26 @@ func (r *Record) Return(stateDir string) (aside string, err error) {
 		return "", err
 	}
 	return aside, durable.Rename(filepath.Join(stateDir, recordFile), filepath.Join(stateDir, formerFile))
+}
+
+// Tidy deletes what a completed departure has left in the data directory of a node in place. Directories with rows stay.
+func Tidy(stateDir string) error {
+	if err := durable.Remove(filepath.Join(stateDir, "lock"), filepath.Join(stateDir, recordFile)); err != nil {
+		return err
+	}
+	dirs, _ := filepath.Glob(filepath.Join(stateDir, "*")) // the pattern is valid
+	for _, dir := range append(dirs, stateDir, filepath.Dir(stateDir)) {
+		_ = syscall.Rmdir(dir) // it may not be empty
+	}
+	return nil
+}
+
+// Forget deletes the state of a node in place whose data has changed under it (PROTOCOL 27.5). The saved binaries stay,
+// and so do directories with rows.
+func Forget(stateDir string) error {
+	plan, err := datadir.ReadPlan(stateDir)
+	if err != nil || plan.Garbage || plan.Step == datadir.StepSwap {
+		return errors.Join(err, errors.New("only this state can complete the exchange of the data"))
+	}
+	return clearStateExcept(stateDir, "kit")
 }

@@ -29,8 +29,11 @@ const (
 // replacedLast are the guard's files that the returning data replaces, in that order. The error lasts until the end.
 var replacedLast = []string{configFile, versionFile, autoFile}
 
-const wayOut = "THIS DATABASE IS IN A PGQUORUM CLUSTER. Do not empty this volume. Put the override file back, and run docker compose up -d. " +
+// PutOverrideBack is the way out for a single server on a member's volume.
+const PutOverrideBack = "Put the override file back, and run docker compose up -d. " +
 	"To return to a single server, then run pgquorum leave on the node that has this volume"
+
+const wayOut = "THIS DATABASE IS IN A PGQUORUM CLUSTER. Do not empty this volume. " + PutOverrideBack
 
 // LeaveNote precedes a move of the data, so that dir is never empty, which initdb would accept.
 func LeaveNote(dir, dataDir string) error {

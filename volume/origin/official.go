@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/internal/fsinfo"
+	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 )
 
 // The official image's volume from version 18 on, its volume before that, and the version that changed it.
@@ -29,7 +30,7 @@ const (
 const VersionedDirs = VolumeRoot + "/*/docker"
 
 // NodeDir is the directory on a swapped project's volumes that has a node's data and state.
-const NodeDir = "pgquorum-cluster"
+const NodeDir = datadir.NodeDir
 
 // DefaultFor returns the official image's data directory.
 func DefaultFor(major int) string {
