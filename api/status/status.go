@@ -11,7 +11,7 @@ type Doc struct {
 	Version    string     `json:"version"`
 	Primary    string     `json:"primary"` // The node that accepts writes. Empty if this node knows of none.
 	Epoch      uint64     `json:"epoch"`
-	Phase      string     `json:"phase"` // blank, electing, promoting or promoted; outside a cluster: forming, following, waiting or removed.
+	Phase      string     `json:"phase"` // blank, electing, promoting or promoted; outside a cluster: forming, following, waiting, plain or removed.
 	Timeline   uint32     `json:"timeline"`
 	Leader     string     `json:"leader"` // The raft leader. Empty if unknown.
 	Paused     bool       `json:"paused"`

@@ -15,10 +15,19 @@ import (
 // TestRestoreGuide follows docs/guides/restore.md in a swapped project: a table comes back, and the cluster goes back and forth.
 func TestRestoreGuide(t *testing.T) {
 	needs.Declare(t, needs.Long)
-	s := swappedShop(t, "--backup ./backups")
+	followRestoreGuide(swappedShop(t, "--backup ./backups"), shop.awaitRedundancy)
+}
+
+// TestRestoreGuideInPlace does the same with a node in place.
+func TestRestoreGuideInPlace(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	followRestoreGuide(shopInPlace(t, "--backup ./backups"), shop.awaitNode)
+}
+
+func followRestoreGuide(s shop, await func(shop)) {
 	settle := func(orders string) {
-		t.Helper()
-		s.awaitRedundancy()
+		s.T.Helper()
+		await(s)
 		s.Await(countOrders, orders)
 		s.Await(inDB+"pgquorum status", "restorable to any time")
 	}

@@ -33,7 +33,16 @@ func newShop(t *testing.T, id string) shop {
 	return shop{harness.NewProject(t, source, "18")}
 }
 
-// swappedShop returns the tutorial's project with its thousand orders, once it is redundant. The flags are for init.
+// shopInPlace returns the tutorial's project with its thousand orders, once its node in place serves. The flags are for init.
+func shopInPlace(t *testing.T, flags string) shop {
+	s := newShop(t, "tutorial-project")
+	s.run(s.block("tutorial-start"), "SELECT 1000")
+	s.SwapAsTyped(flags)
+	s.awaitNode()
+	return s
+}
+
+// swappedShop is shopInPlace with three nodes, once they are redundant.
 func swappedShop(t *testing.T, flags string) shop {
 	s := newShop(t, "tutorial-project")
 	s.run(s.block("tutorial-start"), "SELECT 1000")
@@ -65,12 +74,20 @@ func (s shop) awaitRedundancy() {
 	s.run(inDB+"pgquorum status --wait", "redundant yes")
 }
 
-// TestNewDatabase begins with a compose file that has never been started.
+func (s shop) awaitNode() {
+	s.T.Helper()
+	s.run(inDB+"pgquorum status --wait", "a cluster of one node")
+}
+
+// TestNewDatabase begins with a compose file that has never been started, and goes back to it.
 func TestNewDatabase(t *testing.T) {
 	needs.Declare(t, needs.Long)
 	s := newShop(t, "new-project")
 	s.run(s.block("swap"))
-	s.run(s.block("new-query"), "redundant yes", "CREATE TABLE")
-	s.Await("docker compose exec -T db3 psql -XAt -U postgres -c '\\dt'", "notes")
-	s.run("docker compose exec -T -e PGPASSWORD=change-me db1 psql -Xw -h db -U postgres -c 'TABLE notes'", "0 rows")
+	s.run(s.block("new-query"), "a cluster of one node", "CREATE TABLE")
+	const readNotes = "docker compose exec -T -e PGPASSWORD=change-me db psql -Xw -h db -U postgres -c 'TABLE notes'"
+	s.run(readNotes, "0 rows")
+	s.run(s.block("swap-back"))
+	s.Await(readNotes, "0 rows")
+	s.run(inDB + "test ! -e /usr/local/bin/pgquorum")
 }

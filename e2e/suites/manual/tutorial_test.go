@@ -23,24 +23,25 @@ func TestTutorial(t *testing.T) {
 	s.run(s.block("tutorial-start"), "SELECT 1000")
 	fails("mkdir elsewhere; cd elsewhere; "+harness.LineWith(s.block("tutorial-swap"), " init "), `there is no file "/out/compose.yml"`)
 	s.run(s.block("tutorial-swap"))
-	s.run(s.block("tutorial-status"), "primary   db1", "redundant yes")
+	s.run(s.block("tutorial-status"), "primary   db1", "redundant no, it is a cluster of one node", "can be restored")
 	fails(inDB+"psql -U postgres shop -c 'SELECT 1'", `role "postgres" does not exist`)
-	fails(inDB+"pgquorum leave", "this container is not a data node")
 
 	drops := s.run(s.block("tutorial-drop"), "public.orders")
 	fails(inDB+"pgquorum dump --at '1d ago' -d shop", "the earliest recovery target is")
 	s.run(s.block("tutorial-restore", dropTarget(s.block("tutorial-drops")), dropTarget(drops)), "COPY 1000")
-
-	s.run(s.block("tutorial-kill"), "INSERT 0 1", "1001")
-	s.run(s.block("tutorial-history"), "db1", s.Primary("db"))
-	s.run(s.block("tutorial-rejoin"), "redundant yes")
 
 	s.run(s.block("tutorial-lose"))
 	volumes := s.Sh("docker volume ls -qf label=com.docker.compose.project=" + s.Name)
 	if volumes != "" {
 		t.Fatalf("these volumes have survived: %s", volumes)
 	}
-	s.run(s.block("tutorial-recover"), "redundant yes", " 1001\n(1 row)")
+	s.run(s.block("tutorial-recover"), "primary   db1", " 1000\n(1 row)")
+
+	s.run(s.block("tutorial-grow"), "redundant yes")
+	fails(inDB+"pgquorum leave", "this container is not a data node")
+	s.run(s.block("tutorial-kill"), "INSERT 0 1", "1001")
+	s.run(s.block("tutorial-history"), "db1", s.Primary("db"))
+	s.run(s.block("tutorial-rejoin"), "redundant yes")
 
 	s.run(s.block("tutorial-leave"))
 	s.Await(countOrders, "1001")
