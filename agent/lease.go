@@ -121,7 +121,7 @@ func (m *Machine) mayServe() bool {
 		return false
 	}
 	leftEpoch := m.promise.inMemory > m.epoch() || m.node.gaveUp()
-	return !leftEpoch && m.watchdog.alive
+	return !leftEpoch && (m.watchdog.alive || m.opt.InPlace)
 }
 
 // renewLease asks every voter for a grant, this node included.

@@ -47,7 +47,7 @@ func describeCluster(v *view.View) status.Doc {
 			d.Phase = status.PhaseWaiting
 		}
 		if v.Plain {
-			d.Phase = status.PhasePlain
+			d.Phase, d.Members = status.PhasePlain, []status.Member{}
 		}
 		d.Followers = followers(v)
 		if d.Followers != nil {

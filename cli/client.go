@@ -56,6 +56,7 @@ type Call struct {
 	Getenv         func(string) string // as os.Getenv
 	Stdout, Stderr io.Writer
 	Version        string
+	InPlace        bool     // this container is a node in place
 	Settings       []string // our environment as NAME=value, without secrets
 	Env            []string // for a program that replaces this process
 
@@ -109,7 +110,7 @@ func (c Call) client() *client {
 		var d net.Dialer
 		return d.DialContext(ctx, "unix", path)
 	}
-	return &client{path: path, procDir: procDir, redact: c.redact, standalone: !clustered(c.Getenv), inPlace: inPlace(c.Getenv),
+	return &client{path: path, procDir: procDir, redact: c.redact, standalone: !clustered(c.Getenv) && !c.InPlace, inPlace: c.InPlace,
 		http: &http.Client{Transport: &http.Transport{DialContext: dial, MaxIdleConns: 1}}}
 }
 

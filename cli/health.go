@@ -20,7 +20,6 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster/command"
-	"github.com/pgquorum/pgquorum/config"
 )
 
 // healthTimeout is shorter than Docker's health check timeout, because our message is more useful.
@@ -71,11 +70,7 @@ func (c Call) health(ctx context.Context, ready, rejoined bool) (string, error) 
 
 // clustered reports whether this container is configured as a cluster member.
 func clustered(getenv func(string) string) bool {
-	return getenv("PGQUORUM_PEERS") != "" || getenv("PGQUORUM_PEERS_FILE") != "" || inPlace(getenv)
-}
-
-func inPlace(getenv func(string) string) bool {
-	return config.InPlace([]string{"PGQUORUM_IN_PLACE=" + getenv("PGQUORUM_IN_PLACE")})
+	return getenv("PGQUORUM_PEERS") != "" || getenv("PGQUORUM_PEERS_FILE") != ""
 }
 
 // checkStandalone checks a standalone server. During the image's init scripts it listens only on the Unix socket, which

@@ -39,6 +39,9 @@ func renderStatus(d status.Doc, verbose bool) string {
 	for _, f := range v.Findings {
 		parts = append(parts, renderFinding(f))
 	}
+	if d.Phase == status.PhasePlain {
+		return strings.Join(parts, "\n")
+	}
 	rows, notes := memberRows(d, verbose), memberNotes(d, verbose)
 	if d.Phase == status.PhaseFollowing {
 		rows, notes = followerRows(d), followerNotes(d)

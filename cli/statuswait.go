@@ -39,7 +39,7 @@ func (c Call) awaitStatus(ctx context.Context, a command.Args) int {
 		d, err := c.NodeStatus(ctx) // a starting node has yet to choose the place of its socket
 		why := obstacle(d)
 		switch {
-		case errors.Is(err, errGateway), errors.Is(err, errPassedBy), err != nil && !clustered(c.Getenv):
+		case errors.Is(err, errGateway), errors.Is(err, errPassedBy), err != nil && c.client().standalone:
 			return c.fail(err)
 		case err != nil:
 			why = "this node does not answer yet"

@@ -49,7 +49,7 @@ func (p *parser) applyInPlace() {
 	}
 	c.Self = Peer{Name: cluster.NodeName(c.Node), Host: "localhost", Port: c.RaftPort}
 	c.Members, c.Advertise = []Peer{c.Self}, c.Self.Host
-	c.Secret, c.ReplicationTLS, c.StandbyFeedback = cmp.Or(c.Secret, unsharedSecret()), false, false
+	c.Secret, c.ReplicationTLS, c.StandbyFeedback = unsharedSecret(), false, false
 	if p.values["PGQUORUM_API_PORT"] == "" {
 		c.APIPort = 0
 	}

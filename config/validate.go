@@ -27,7 +27,9 @@ const (
 var roleName = regexp.MustCompile(`^[a-z_][a-z0-9_]{0,62}$`)
 
 func (p *parser) validate() {
-	p.validateSecret()
+	if !p.cfg.InPlace {
+		p.validateSecret()
+	}
 	p.validateGatewayKey()
 	p.validateAPIToken()
 	p.validateRejoin()

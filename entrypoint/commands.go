@@ -49,7 +49,7 @@ type invocation struct {
 
 func (in invocation) call() cli.Call {
 	return cli.Call{
-		Args: in.args, Stdout: in.stdout, Stderr: in.stderr, Version: version,
+		Args: in.args, Stdout: in.stdout, Stderr: in.stderr, Version: version, InPlace: config.InPlace(in.env),
 		Settings: config.RedactedEnv(in.env), Env: config.ClientEnv(in.env),
 		Getenv: func(name string) string { return config.Setting(in.env, name, bounded.ReadSettingFile) },
 	}

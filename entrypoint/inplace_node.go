@@ -7,6 +7,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 
 	"github.com/pgquorum/pgquorum/config"
@@ -33,7 +34,7 @@ func runNodeInPlace(ctx context.Context, in invocation) int {
 	report := guardian.Report{Outcome: guardian.Stopped}
 	m := &member{in: in, user: unprivilegedUser(), report: func(r guardian.Report) { report = r }}
 	if err := m.runInPlace(ctx); err != nil {
-		report = guardian.Report{Outcome: guardian.Failed, Why: err.Error()}
+		report = guardian.Report{Outcome: guardian.Failed, Why: strings.TrimPrefix(err.Error(), "error: ")}
 		if errors.Is(err, errIdentity) || errors.Is(err, errOvertaken) {
 			report.Outcome = guardian.Outdated
 		}

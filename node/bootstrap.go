@@ -125,6 +125,7 @@ func (e formationEvent) applyTo(f *form.Former) {
 // exchangeOffers exchanges offers until there is a genesis, and applies it.
 func (n *node) exchangeOffers(ctx context.Context, offer cluster.Offer) (stopped bool, err error) {
 	f := form.New(offer, Now(), n.opt.Config.BootstrapTimeout)
+	f.Unreachable = n.opt.Config.InPlace
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	again := time.NewTicker(adoptionRetryInterval)

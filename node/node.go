@@ -401,7 +401,7 @@ func (n *node) machineOptions() agent.Options {
 	if c, err := wal.ReadControl(n.opt.Postgres.DataDir); err == nil && c.State == wal.StateShutDown {
 		o.StoppedFor = time.Since(c.CheckpointTime)
 	}
-	o.Watchdog = n.watchdog.Load() != nil || o.InPlace
+	o.Watchdog = n.watchdog.Load() != nil
 	return o
 }
 

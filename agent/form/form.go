@@ -26,6 +26,9 @@ import (
 // Former exchanges offers with the other nodes until they can form a cluster. Its own offer must be durable before it
 // is sent: a peer may form a cluster with it, which this node must recognise after a crash.
 type Former struct {
+	// Unreachable means that no other node can link to this one, so none has to be waited for.
+	Unreachable bool
+
 	own   cluster.Offer
 	peers []peerOffer // the newest offer of each incarnation, until it expires or its link ends
 
@@ -114,7 +117,7 @@ func (f *Former) WaitReason(unreached map[cluster.NodeName]string) string {
 // waitingForUnlisted reports whether this node lists nobody else, and has not waited for long enough yet.
 func (f *Former) waitingForUnlisted() bool {
 	// The list of peers includes this node.
-	return len(f.own.Settings.Peers) == 1 && f.now < f.began+SingleNodeWait
+	return len(f.own.Settings.Peers) == 1 && !f.Unreachable && f.now < f.began+SingleNodeWait
 }
 
 // seen lists the nodes whose offers this node holds, itself among them, sorted.

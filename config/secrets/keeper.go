@@ -116,6 +116,9 @@ func (k *Keeper) adopt(cfg *config.Config) (err error) {
 	// A secret has two spellings: clean, without quotes and white space, and verbatim, as version 0.1.0 reads it. The
 	// key has both, so that links with that version work. verbatim is empty if they are equal.
 	stretch := func(clean, verbatim config.Secret) certs.Key {
+		if cfg.InPlace { // its secret is random, and no certificate leaves the process
+			return certs.Key{Clean: []byte(clean.Reveal())}
+		}
 		key, failed := certs.StretchKey(clean.Reveal(), verbatim.Reveal())
 		err = errors.Join(err, failed)
 		return key

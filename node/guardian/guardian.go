@@ -230,7 +230,7 @@ func (g *Guardian) runPlain(why string) int {
 
 // explain reports a failure until stop is called.
 func (g *Guardian) explain(why string, serves bool) (stop func()) {
-	switch line := strings.Join(strings.Fields(why), " "); {
+	switch line := strings.Join(strings.Fields(strings.ReplaceAll(why, "\n", "; ")), " "); {
 	case why == g.logged:
 	case serves:
 		g.Log.Error("postgres runs without pgquorum, so no backups are taken", "reason", line)

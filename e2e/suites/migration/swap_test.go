@@ -173,22 +173,27 @@ func TestSwapInternalNetwork(t *testing.T) {
 	})
 }
 
+// useImmichStandIn is for the project photos.
+func (s *shop) useImmichStandIn() {
+	files, err := filepath.Abs("images/families/immich")
+	if err != nil {
+		s.T.Fatal(err)
+	}
+	s.Sh(fmt.Sprintf(`sed -i s/ghcr.io/localhost/\;s,app/postgres:15,app/postgres:%s, docker-compose.yml
+		docker build -q -t localhost/immich-app/postgres:%[1]s -f - %q <<-'END'
+		FROM localhost/library/postgres:%[1]s
+		COPY . /
+		RUN install -dm 1777 /etc/postgresql && cd /usr/lib/postgresql/$PG_MAJOR/lib && cp auto_explain.so vectors.so
+		ENTRYPOINT ["immich-docker-entrypoint.sh"]
+		CMD ["postgres", "-c", "config_file=/etc/postgresql/postgresql.conf"]
+		END`, s.major, files))
+	s.use = func() { s.expect(asApp("show shared_preload_libraries"), "vectors.so") }
+}
+
 func TestSwapOwnEntrypoint(t *testing.T) {
 	needs.Declare(t, needs.Long)
 	inBothLayouts(t, "photos", "database", "postgres", func(s *shop) {
-		files, err := filepath.Abs("images/families/immich")
-		if err != nil {
-			s.T.Fatal(err)
-		}
-		s.Sh(fmt.Sprintf(`sed -i s/ghcr.io/localhost/\;s,app/postgres:15,app/postgres:%s, docker-compose.yml
-			docker build -q -t localhost/immich-app/postgres:%[1]s -f - %q <<-'END'
-			FROM localhost/library/postgres:%[1]s
-			COPY . /
-			RUN install -dm 1777 /etc/postgresql && cd /usr/lib/postgresql/$PG_MAJOR/lib && cp auto_explain.so vectors.so
-			ENTRYPOINT ["immich-docker-entrypoint.sh"]
-			CMD ["postgres", "-c", "config_file=/etc/postgresql/postgresql.conf"]
-			END`, s.major, files))
-		s.use = func() { s.expect(asApp("show shared_preload_libraries"), "vectors.so") }
+		s.useImmichStandIn()
 		s.thereAndBack("")
 	})
 }
