@@ -330,7 +330,7 @@ func (l *transcript) leader(d *datadriven.TestData) string {
 		case "stuck":
 			l.v.StuckFor = l.dur(a)
 		case "in_place":
-			v.InPlace = true
+			l.v.InPlace = firstValue(a) == "yes"
 		case "doubt":
 			l.v.Doubt = l.dur(a)
 		case "backoff":

@@ -136,6 +136,15 @@ func unexpandedHint(value string) string {
 
 // Setting returns the value of a known variable as a cluster member reads it. It opens no file that holds a secret.
 func Setting(environ []string, name string, readFile func(string) ([]byte, error)) string {
+	return setting(environ, name, readFile, false)
+}
+
+// SecretSetting is Setting, and opens such a file too.
+func SecretSetting(environ []string, name string, readFile func(string) ([]byte, error)) string {
+	return setting(environ, name, readFile, true)
+}
+
+func setting(environ []string, name string, readFile func(string) ([]byte, error), opensSecrets bool) string {
 	p := &parser{vars: variables(), values: map[string]string{}, readFile: readFile, single: !isOwnVariable(name) && !ClusterMode(environ)}
 	base := strings.TrimSuffix(name, fileSuffix)
 	i := slices.IndexFunc(p.vars, func(v variable) bool { return v.name == base })
@@ -144,7 +153,7 @@ func Setting(environ []string, name string, readFile func(string) ([]byte, error
 		return Lookup(environ, name)
 	case base != name:
 		return p.normalize(fileVariable(p.vars[i]), Lookup(environ, name))
-	case p.vars[i].secret:
+	case p.vars[i].secret && !opensSecrets:
 		return p.normalize(p.vars[i], Lookup(environ, name))
 	}
 	p.vars, p.cfg.resolved = p.vars[i:i+1], map[string]bool{}

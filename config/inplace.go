@@ -85,7 +85,7 @@ func HasSecrets(environ []string) bool {
 // because the user's own archive_command may need them.
 func PlainEnv(environ []string) []string {
 	hasBucket := slices.ContainsFunc(environ, func(kv string) bool {
-		return strings.Contains(kv, envPrefix) && strings.Contains(kv, "s3://") || strings.HasPrefix(kv, "PGQUORUM_BACKUP"+fileSuffix+"=")
+		return (strings.Contains(kv, envPrefix) && strings.Contains(kv, "s3://")) || strings.HasPrefix(kv, "PGQUORUM_BACKUP"+fileSuffix+"=")
 	})
 	if hasBucket {
 		return ClientEnv(environ)
@@ -103,7 +103,7 @@ func ReadPrivateFiles(environ []string, stays func(path string) bool, readFile f
 		if !isOurs || !v.allowsFile || path == "" || Lookup(environ, v.name) != "" || stays(path) {
 			continue
 		}
-		if value := Setting(environ, v.name, readFile); value != "" {
+		if value := SecretSetting(environ, v.name, readFile); value != "" {
 			out = append(slices.DeleteFunc(out, func(kv string) bool { return strings.HasPrefix(kv, v.name+fileSuffix+"=") }), v.name+"="+value)
 		}
 	}

@@ -135,7 +135,7 @@ func withKeptVariables(env []string) []string {
 		names = append(names, "POSTGRES_PASSWORD")
 	}
 	for _, name := range names {
-		if value := config.Setting(env, name, bounded.ReadSettingFile); value != "" {
+		if value := config.SecretSetting(env, name, bounded.ReadSettingFile); value != "" {
 			env = withVariable(env, keptPrefix+name, value)
 		}
 	}

@@ -221,11 +221,15 @@ func (m *member) makeDirectories() error {
 // installExtension does for a program that is mounted into an image what a Dockerfile does with pgquorum extension.
 func (m *member) installExtension() {
 	program, err := os.Executable()
-	if err != nil || !volume.IsMountPoint(program) {
+	if err != nil || (!volume.IsMountPoint(program) && !m.cfg.InPlace) {
 		return
 	}
 	if err := sql.Install(m.binDir, "/usr/share"); err != nil {
 		first, _, _ := strings.Cut(err.Error(), "\n")
+		if m.cfg.InPlace { // the plain server had none either
+			m.log.Info("CREATE EXTENSION pgquorum will fail", "reason", first)
+			return
+		}
 		m.log.Warn("configuration", "reason", "CREATE EXTENSION pgquorum will fail, unless you repeat init with --build: "+first)
 	}
 }

@@ -91,7 +91,8 @@ func (g *Guardian) Run() int {
 			stop := g.explain(r.Why, serves)
 			g.pause(pause, serves)
 			stop()
-			switch pause = min(2*pause, lastRetry); {
+			pause = min(2*pause, lastRetry)
+			switch {
 			case g.stopping:
 				return 0
 			case serves && g.Volume.Postmaster() == 0: // how it has exited is not known
@@ -230,7 +231,8 @@ func (g *Guardian) runPlain(why string) int {
 
 // explain reports a failure until stop is called.
 func (g *Guardian) explain(why string, serves bool) (stop func()) {
-	switch line := strings.Join(strings.Fields(strings.ReplaceAll(why, "\n", "; ")), " "); {
+	line := strings.Join(strings.Fields(strings.ReplaceAll(why, "\n", "; ")), " ")
+	switch {
 	case why == g.logged:
 	case serves:
 		g.Log.Error("postgres runs without pgquorum, so no backups are taken", "reason", line)

@@ -161,9 +161,9 @@ func (s *Service) execute(ctx context.Context, r cluster.Request) (cluster.Respo
 	return res, err
 }
 
-// needSeveralNodes are the commands that would leave a node in place without its data, or with a second member.
+// needSeveralNodes are the commands that mean nothing in place, or would leave that node without its data.
 var needSeveralNodes = []cluster.Op{
-	cluster.OpAdd, cluster.OpRotateKeys, cluster.OpDemote, cluster.OpRecover, cluster.OpReinit, cluster.OpMakeRoom, cluster.OpAcceptSecret,
+	cluster.OpAdd, cluster.OpPause, cluster.OpRotateKeys, cluster.OpDemote, cluster.OpRecover, cluster.OpReinit, cluster.OpMakeRoom, cluster.OpAcceptSecret,
 }
 
 // Answer delivers the response of the agent or of a peer.

@@ -140,11 +140,11 @@ func TestInPlaceFallsBack(t *testing.T) {
 // TestInPlaceUpgrade: a new tag brings another PGDATA, and the mount stays that of 17.
 func TestInPlaceUpgrade(t *testing.T) {
 	needs.Declare(t, needs.Long)
-	s := newShopInPlace(t, "17")
+	s := newShopInPlace(t, "15")
 	const version = "select current_setting('server_version_num')::int / 10000"
-	s.Sh("docker tag " + harness.OfficialImage(t, "18") + " localhost/library/postgres:18; sed -i '0,/postgres:17/s//postgres:18/' compose.yml; docker compose up -d")
+	s.Sh("docker tag " + harness.OfficialImage(t, "18") + " localhost/library/postgres:18; sed -i '0,/postgres:15/s//postgres:18/' compose.yml; docker compose up -d")
 	s.work("with the new tag")
-	s.expect(asApp(version), "17")
+	s.expect(asApp(version), "15")
 	s.Sh(s.exec("pgquorum status --wait") + "; " + s.exec("pgquorum upgrade"))
 	s.work("after the upgrade")
 	s.expect(asApp(version), "18")
