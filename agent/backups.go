@@ -11,7 +11,6 @@ package agent
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
 )
@@ -30,8 +29,8 @@ func (BackupSettings) event() {}
 // ArchivedSeen reports the state of the archive of the user's archive_command. The machine only publishes it
 // (PROTOCOL 12.13).
 type ArchivedSeen struct {
-	Archived *cluster.Archived // nil: archive_mode is off
-	Trouble  string
+	Archived   *cluster.Archived // nil: archive_mode is off
+	Incomplete string            // why the archive lacks WAL
 }
 
 func (ArchivedSeen) event() {}
@@ -69,16 +68,14 @@ func (j *backupJob) handle(from cluster.Incarnation, r cluster.Request) {
 	switch {
 	case !j.opt.Archive:
 		j.host.refuse(from, r, "PGQUORUM_BACKUP is not set on "+string(j.opt.Name)+", or is off")
-	case r.TakeOver && j.st.Level < cluster.LevelClaims:
-		j.host.refuse(from, r, "some nodes run an older version, which does not support --take-over: update them first")
 	case !j.host.serves():
 		if !j.host.forwardToPrimary(from, r) {
 			j.host.refuse(from, r, msgNoPrimary)
 		}
 	case r.TakeOver:
 		j.beginTakeover(from, r)
-	case j.archive.Trouble != "": // no reason to refuse: the backup may be the remedy
-		j.beginBackup(from, r, "a base backup begins", ". It may fail, because there is TROUBLE: "+j.archive.Trouble)
+	case j.archive.AllProblems().Serious(): // no reason to refuse: the backup may be the remedy
+		j.beginBackup(from, r, "a base backup begins", ". It may fail, because there is TROUBLE: "+j.archive.AllProblems().Trouble().String())
 	default:
 		j.beginBackup(from, r, "a base backup begins", "")
 	}
@@ -173,7 +170,6 @@ func (j *backupJob) addStatus(s *cluster.Status) {
 	a.Claim = cluster.ClaimArchive{} // likewise
 	a.Problems = nil                 // peers get them as the node's
 	a.Asked = j.asked
-	a.Answers = true // unlike older versions, this one reports which request a backup has answered
 	a.OnDisk = j.OnDisk
 	s.Archive = &a
 	if a.TrialSkipped != "" && !a.TrialOverdue { // an overdue test is reported as a problem instead
@@ -190,7 +186,7 @@ func (j *backupJob) addProblems(l *cluster.Problems) {
 			"init --restore has restored nothing, because the volumes already had data, which is unchanged",
 			"To restore, move the volumes of all nodes aside. To keep the data, repeat init with --restore off")
 	}
-	l.Add("archive_incomplete", cluster.SeverityError, j.walArchive.Trouble, "")
+	l.Add("archive_incomplete", cluster.SeverityError, j.walArchive.Incomplete, "")
 	if !j.opt.Archive {
 		l.Add(cluster.ProblemBackupUnset, cluster.SeverityError, j.whyMissing(),
 			"Set it and restart this node. To do without backups, set PGQUORUM_BACKUP=off on all nodes")
@@ -219,7 +215,7 @@ func (j *backupJob) restoreIgnored() bool {
 	if !j.Restore || j.st == nil || j.st.Phase == cluster.PhaseBlank {
 		return false
 	}
-	if saidAlready := strings.Contains(j.opt.Advice, "PGQUORUM_RESTORE"); saidAlready {
+	if j.opt.RestoreIgnored != "" { // the status says so already
 		return false
 	}
 	cameLater := !j.founded

@@ -14,8 +14,8 @@ import (
 func TestBackupsMissing(t *testing.T) {
 	expect := func(l *harness, want string) {
 		t.Helper()
-		if s := l.m.Status(); !strings.Contains(s.Trouble, want) || (s.Trouble != "") != (want != "") || s.BackupsExpected != (want != "") {
-			t.Errorf("trouble %q, expected %t; want %q", s.Trouble, s.BackupsExpected, want)
+		if s := l.m.Status(); !strings.Contains(troubleOf(s), want) || (troubleOf(s) != "") != (want != "") || s.BackupsExpected != (want != "") {
+			t.Errorf("trouble %q, expected %t; want %q", troubleOf(s), s.BackupsExpected, want)
 		}
 	}
 	p := newPrimary(t)
@@ -92,10 +92,10 @@ func TestSkippedRestoreTestIsShown(t *testing.T) {
 	const why = "b has too little free space"
 	l := newPrimary(t)
 	l.m.opt.Archive = true
-	for trouble, want := range map[string]bool{"": true, "no restore test since May: " + why: false} {
-		l.step(ArchiveSeen{Archive: cluster.Archive{TrialSkipped: why, TrialOverdue: !want, Trouble: trouble}})
+	for _, want := range []bool{true, false} {
+		l.step(ArchiveSeen{Archive: cluster.Archive{TrialSkipped: why, TrialOverdue: !want}})
 		if s := l.m.Status(); strings.Contains(strings.Join(s.Advice, "\n"), "the restore test was skipped: "+why) != want {
-			t.Errorf("with the trouble %q: %q", trouble, s.Advice)
+			t.Errorf("overdue: %t: %q", !want, s.Advice)
 		}
 	}
 }

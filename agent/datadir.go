@@ -208,10 +208,10 @@ func (m *Machine) usableDiskKind() cluster.DiskKind {
 // onTablespacesSeen records what is wrong with the tablespaces. It kills the Postgres of a standby that is unfit to run
 // with them, and might write into another node's files. It never kills a primary (PROTOCOL 8.7).
 func (m *Machine) onTablespacesSeen(e TablespacesSeen) {
-	if e.Trouble != "" && e.Trouble != m.tablespaces.Trouble {
-		m.log(true, "tablespace", "", e.Trouble)
+	if e.Defect != "" && e.Defect != m.tablespaces.Defect {
+		m.log(true, "tablespace", "", e.Defect)
 	}
-	troubleEnded := e.Trouble == "" && m.tablespaces.Trouble != ""
+	troubleEnded := e.Defect == "" && m.tablespaces.Defect != ""
 	if troubleEnded && m.node.disk == cluster.DiskInterrupted && m.tasks.foreground == nil {
 		m.node.disk = cluster.DiskUnknown // somebody brought the files back, so the data is inspected again
 	}

@@ -42,7 +42,6 @@ type (
 		Out       bool
 		Host      string // the far end's address
 		HeldTwice bool   // its watchdog holds the socket too, so a close means that all its processes are dead
-		Level     int    // of its program
 	}
 	// LinkDown: a connection has ended. Evidence is set if that proves the death of the peer's PID 1 (PROTOCOL 6.2).
 	LinkDown struct {
@@ -88,8 +87,8 @@ type (
 	// TablespacesSeen is what is wrong with the directories of tablespaces. Unfit: this node must not run as a standby
 	// with them (PROTOCOL 8.7).
 	TablespacesSeen struct {
-		Trouble string
-		Unfit   bool
+		Defect string
+		Unfit  bool
 	}
 	// FilesSeen lists files whose permissions would make a rewind, clone or base backup fail (PROTOCOL 8.13).
 	FilesSeen struct{ Denied []string }

@@ -14,12 +14,12 @@ func TestStatusNamesDeniedFiles(t *testing.T) {
 	l := newPrimary(t)
 	l.step(FilesSeen{Denied: []string{"/data/a\x1b.bak"}})
 	const want = `"/data/a\x1b.bak"`
-	if got := l.m.Status().Trouble; !strings.Contains(got, want) {
+	if got := troubleOf(l.m.Status()); !strings.Contains(got, want) {
 		t.Errorf("the trouble is %q", got)
 	}
-	l.step(ArchivedSeen{Trouble: "a gap"})
-	if s := l.m.Status(); s.Trouble != "a gap" || !strings.Contains(fmt.Sprint(s.Problems), want) {
-		t.Errorf("with another trouble: %q, %q", s.Trouble, s.Problems)
+	l.step(ArchivedSeen{Incomplete: "a gap"})
+	if s := l.m.Status(); troubleOf(s) != "a gap" || !strings.Contains(fmt.Sprint(s.Problems), want) {
+		t.Errorf("with another trouble: %q, %q", troubleOf(s), s.Problems)
 	}
 	l.step(FilesSeen{})
 	if got := l.m.Status().Advice; len(got) > 0 {

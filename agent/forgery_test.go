@@ -49,8 +49,8 @@ func TestCommitProbes(t *testing.T) {
 	facts.Position.LSN++
 	l.serveFor(2*probeInterval, facts, TaskProbeCommits)
 	l.finishTask(TaskProbeCommits, Result{Forged: true})
-	if l.serveFor(probeInterval, facts, TaskCheckpoint) != nil || l.m.handover.active() || !strings.Contains(l.m.Status().Trouble, "forged") {
-		t.Fatalf("paused: %q, %+v", l.m.Status().Trouble, l.m.handover)
+	if l.serveFor(probeInterval, facts, TaskCheckpoint) != nil || l.m.handover.active() || !strings.Contains(troubleOf(l.m.Status()), "forged") {
+		t.Fatalf("paused: %q, %+v", troubleOf(l.m.Status()), l.m.handover)
 	}
 	l.apply(cluster.Command{Pause: &cluster.Pause{}})
 	if l.serveFor(time.Second, facts, TaskCheckpoint); !l.m.handover.active() {

@@ -129,12 +129,7 @@ func (h *handover) slotsAllow(m *Machine, target *peer) bool {
 
 // unsynchronized are those of the primary's failover slots of which a standby has no usable copy.
 func unsynchronized(slots []string, standby *cluster.Status) []string {
-	return slices.DeleteFunc(slices.Clone(slots), func(name string) bool {
-		if standby.Synced == nil { // 0.1.0 names only what it lacks
-			return !slices.Contains(standby.Unready, name)
-		}
-		return slices.Contains(standby.Synced, name)
-	})
+	return slices.DeleteFunc(slices.Clone(slots), func(name string) bool { return slices.Contains(standby.Synced, name) })
 }
 
 // refuse ends a switchover that the operator has to allow first. Nothing was stopped.

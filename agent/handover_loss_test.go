@@ -46,8 +46,6 @@ func TestSwitchoverKeepsSlots(t *testing.T) {
 		"never synchronized":       {slots: Result{Slots: cdc}, first: cluster.Status{Synced: none}, later: cluster.Status{Synced: none}, refusal: "b has not synchronized"},
 		"not synchronized, forced": {slots: Result{Slots: cdc}, first: cluster.Status{Synced: none}, later: cluster.Status{Synced: none}, mayLose: true},
 		"synchronized later":       {slots: Result{Slots: cdc}, first: cluster.Status{Synced: none}, later: cluster.Status{Synced: cdc}},
-		"0.1.0 has it":             {slots: Result{Slots: cdc}},
-		"0.1.0 lacks it":           {slots: Result{Slots: cdc}, first: cluster.Status{Unready: cdc}, later: cluster.Status{Unready: cdc}, refusal: "b has not synchronized"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newPrimary(t)

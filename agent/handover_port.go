@@ -88,15 +88,14 @@ func (j *portJob) toTry(gateways []view.Gateway) []PostgresPort {
 	return ports
 }
 
-// provesPath reports whether a gateway's new connections reach the primary. One of 0.3.0 reports no path, and proves nothing.
+// provesPath reports whether a gateway's new connections reach the primary.
 func provesPath(g view.Gateway) bool { return g.Path.Port != 0 && g.Path.Failure == "" }
 
 func (j *portJob) isClosedToAnyPeer(node cluster.Incarnation) bool {
 	return j.anyMember(func(p *peer) bool { return j.present(p) && slices.Contains(p.status.ClosedPorts, node) })
 }
 
-// isClosedToAllPeers reports whether other data nodes are there, and none connects to this one. An older version lists no
-// closed ports, and so counts as one that connects.
+// isClosedToAllPeers reports whether other data nodes are there, and none connects to this one.
 func (j *portJob) isClosedToAllPeers() bool {
 	connects := func(p *peer) bool { return !slices.Contains(p.status.ClosedPorts, j.opt.Self) }
 	return j.isClosedToAnyPeer(j.opt.Self) && !slices.ContainsFunc(j.presentDataNodes(), connects)
@@ -111,7 +110,7 @@ func (j *portJob) findsOpen(node cluster.Incarnation) bool {
 	return slices.Contains(j.seen.Open, node) && !j.isClosedToAnyPeer(node)
 }
 
-// isClosedToAllGateways is also true if there is no gateway. One of 0.3.0 never says that it fails.
+// isClosedToAllGateways is also true if there is no gateway.
 func (j *portJob) isClosedToAllGateways() bool {
 	return !slices.ContainsFunc(j.seen.Gateways, func(g view.Gateway) bool { return g.Path.Unreachable != j.opt.Name })
 }
@@ -185,7 +184,8 @@ func (j *portJob) considerHandover() {
 // followsTwoClosedPrimaries reports whether the fault seems to go wherever the primary goes, as a limit on the rate of
 // connections would.
 func (j *portJob) followsTwoClosedPrimaries() bool {
-	return j.st.BeganByHandover(j.epoch(), cluster.WasUnreachable) && j.st.BeganByHandover(j.epoch()-1, cluster.WasUnreachable)
+	last, earlier := j.st.ResignationBefore(j.epoch()), j.st.ResignationBefore(j.epoch()-1)
+	return last == cluster.ResignationUnreachable && earlier == cluster.ResignationUnreachable
 }
 
 // planHandover returns the handover that would help, and what it would lose. Without one, the target is zero.

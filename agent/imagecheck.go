@@ -106,9 +106,17 @@ func (j *imageJob) advice(primary bool) (lines []string) {
 		lines = append(lines, j.progress)
 	}
 	if j.failure != "" {
-		lines = append(lines, fmt.Sprintf("%s, and tries again: %.500s", cluster.NotCompared, j.failure))
+		lines = append(lines, j.notCompared())
 	}
 	return lines
+}
+
+// notCompared says why the image could not be compared with the data, or returns "".
+func (j *imageJob) notCompared() string {
+	if j.failure == "" {
+		return ""
+	}
+	return fmt.Sprintf("%s, and tries again: %.500s", cluster.NotCompared, j.failure)
 }
 
 // startIfDue starts a check if one is due, and this node has time for it.

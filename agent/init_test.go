@@ -31,11 +31,11 @@ func TestFailedInitIsNotRepeated(t *testing.T) {
 		}
 	}
 	s := l.m.Status()
-	if again := l.latestTask(TaskInit); again.ID != first.ID || l.m.decision.rule != "R115" || !strings.Contains(s.Trouble, "start this container again") {
-		t.Errorf("rule %s, trouble %q; first task %d, last %d", l.m.decision.rule, s.Trouble, first.ID, again.ID)
+	if again := l.latestTask(TaskInit); again.ID != first.ID || l.m.decision.rule != "R115" || !strings.Contains(troubleOf(s), "start this container again") {
+		t.Errorf("rule %s, trouble %q; first task %d, last %d", l.m.decision.rule, troubleOf(s), first.ID, again.ID)
 	}
-	if !strings.HasPrefix(s.Said, "psql:") || strings.Contains(s.Trouble, "hunter2") {
-		t.Errorf("script output %q, trouble %q", s.Said, s.Trouble)
+	if !strings.HasPrefix(s.Said, "psql:") || strings.Contains(troubleOf(s), "hunter2") {
+		t.Errorf("script output %q, trouble %q", s.Said, troubleOf(s))
 	}
 }
 

@@ -23,7 +23,7 @@ func TestRestartedNodeRecordsItsOutage(t *testing.T) {
 		"after a shutdown":    {cluster.Level, 1, 20 * time.Second, true},
 		"after a crash":       {cluster.Level, 1, 0, true},
 		"the first admission": {cluster.Level, 0, time.Second, false},
-		"beside older nodes":  {cluster.LevelInterruptions - 1, 1, time.Second, false},
+		"at an older level":   {cluster.LevelInterruptions - 1, 1, time.Second, false},
 	} {
 		st := healthyState()
 		st.Level, st.Epochs[1].Served = c.level, c.served

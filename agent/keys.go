@@ -66,8 +66,6 @@ type keysRequest struct {
 // handle begins or finishes a rotation. Any node proposes that itself, so the request is never forwarded.
 func (j *keysJob) handle(from cluster.Incarnation, r cluster.Request) {
 	switch {
-	case j.st.Level < cluster.LevelConfig:
-		j.host.refuse(from, r, msgUpdateFirst)
 	case r.Finish && !j.st.RotatingKeys():
 		j.host.refuse(from, r, "no key rotation is unfinished: `pgquorum rotate-keys` begins one")
 	case !r.Finish && j.st.RotatingKeys(): // another CA would invalidate the files that clients were given

@@ -117,7 +117,7 @@ func TestLeaseExpiryIsNotTrouble(t *testing.T) {
 		l.step(Exited{Why: killed})
 		l.finishTask(TaskKill, Result{})
 		l.step(Tick{})
-		if got := l.m.Status().Trouble; got != c.want {
+		if got := troubleOf(l.m.Status()); got != c.want {
 			t.Errorf("%s: trouble %q", what, got)
 		}
 	}
@@ -127,7 +127,7 @@ func TestLeaseExpiryIsNotTrouble(t *testing.T) {
 	l.step(Exited{Why: killed})
 	l.finishTask(TaskKill, Result{})
 	l.step(Tick{})
-	if got := l.m.Status().Trouble; got != "" {
+	if got := troubleOf(l.m.Status()); got != "" {
 		t.Errorf("by the agent: trouble %q", got)
 	}
 }

@@ -71,8 +71,7 @@ func (m *Machine) waitsFor() string {
 // duplicate is rejected.
 func (m *Machine) logEvents(events []cluster.Event) {
 	for _, e := range events {
-		isRepeatedRegister := e.Kind == "register" && e.Detail == "known boot"
-		if !isRepeatedRegister {
+		if !e.RepeatsRegister() {
 			m.log(false, "state changed", e.Rule, e.Kind+": "+e.Detail)
 		}
 	}

@@ -26,8 +26,10 @@ type Options struct {
 	Boot    cluster.Boot
 	Boots   []cluster.Boot // the last boot of this volume that is known to be registered, and all since, up to Boot
 	Port    int            // of Postgres, by its configuration; the machine corrects it by what tasks report
-	Trouble string         // a problem for the operator to fix, found before the start
-	Advice  string         // advice for the operator, likewise
+
+	// Found before the start, in words for the operator.
+	Ephemeral      string // why the volume will not last
+	RestoreIgnored string // why PGQUORUM_RESTORE has no effect
 
 	// Settings of the node.
 	Witness     bool           // it only votes, and has no Postgres

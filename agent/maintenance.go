@@ -22,7 +22,6 @@ const maintenanceInterval = time.Second
 // maintenanceState belongs to the rounds of maintenance.
 type maintenanceState struct {
 	startedAt time.Duration // of the last round; zero: the next one is due at once
-	altered   []string      // the settings of ALTER SYSTEM that the last successful round found: see cluster.Status
 }
 
 // diagnosis is what the last round of maintenance found in the running Postgres. It is forgotten when that exits.
@@ -177,7 +176,6 @@ func (m *Machine) onMaintenanceDone(t *runningTask, e Done) {
 	if e.Err != nil {
 		return
 	}
-	m.maintenance.altered = r.Altered
 	m.node.noLogin = r.NoLogin
 	m.recordSlots(t.Primary, e.Result)
 	// A standby was asked about the primary's failover slots. It has a usable copy of each that it does not call unready.
@@ -189,7 +187,7 @@ func (m *Machine) onMaintenanceDone(t *runningTask, e Done) {
 // recordDiagnosis takes over the problems that a round has found, and logs the new ones.
 func (m *Machine) recordDiagnosis(t *runningTask, r *Result) {
 	n := &m.node
-	found := r.problems()
+	found := slices.Clone(r.Problems)
 	if r.NoLocks && t.Primary {
 		found.Add("locks_exhausted", cluster.SeverityCritical, "no client can log in: Postgres is out of shared memory",
 			"Usually one session holds too many locks, and the Postgres log shows its statement. "+

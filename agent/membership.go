@@ -64,8 +64,7 @@ func (j *membershipJob) askToJoin() {
 	}
 	join := cluster.Join{Member: j.member()}
 	for _, p := range j.peers {
-		wouldMakeItVoter := j.opt.Learner && p.level < cluster.LevelLearner // an older version knows no read replicas
-		if p.out && !wouldMakeItVoter {
+		if p.out {
 			j.host.send(p.inc, cluster.Envelope{Join: &join})
 		}
 	}
@@ -88,8 +87,6 @@ func (j *membershipJob) handle(from cluster.Incarnation, r cluster.Request) {
 	switch {
 	case !r.Target.Valid():
 		why = fmt.Sprintf("%q is not a valid node name: it %s", r.Target, cluster.NodeNameRule)
-	case j.st.Level < cluster.LevelNames:
-		why = msgUpdateFirst
 	case r.Op == cluster.OpAdd:
 		why = j.whyNotAdd(r.Target)
 	case r.Op == cluster.OpRemove:

@@ -42,7 +42,7 @@ func TestMemberChangeRefused(t *testing.T) {
 				s.Names = append(s.Names, cluster.NameRequest{Name: cluster.NodeName('m' + byte(i))})
 			}
 		}, 0, "9 nodes"},
-		{"update", cluster.OpAdd, "x", func(s *cluster.State) { s.Level = cluster.LevelNames - 1 }, 0, "update them first"},
+		{"update", cluster.OpAdd, "x", func(s *cluster.State) { s.Level = cluster.LevelNames - 1 }, 0, msgUpdateFirst},
 	} {
 		l := newStreamingNode(t, 3, c.change)
 		if c.away != 0 {
@@ -133,8 +133,8 @@ func TestRemovedNodeStops(t *testing.T) {
 		t.Errorf("rule %s: postgres keeps running", l.m.decision.rule)
 	}
 	v := l.m.View()
-	if l.m.Status().Trouble != "removed; pgquorum member add c" || v.Removed == "" || v.QuorumAdvice() != "" {
-		t.Errorf("it reports %q, %q, %q", l.m.Status().Trouble, v.Removed, v.QuorumAdvice())
+	if troubleOf(l.m.Status()) != "removed; pgquorum member add c" || v.Removed == "" || v.QuorumAdvice() != "" {
+		t.Errorf("it reports %q, %q, %q", troubleOf(l.m.Status()), v.Removed, v.QuorumAdvice())
 	}
 	for _, p := range []cluster.Incarnation{1, 2} {
 		l.step(LinkDown{Inc: p, Boot: bootOf(p), Out: true})

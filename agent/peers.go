@@ -52,7 +52,6 @@ type peer struct {
 	name      cluster.NodeName
 	boot      cluster.Boot  // of the last connection; zero: there was none
 	host      string        // the address at which this node has reached it
-	level     int           // of its program
 	out       bool          // the connection that this node has dialled is up
 	in        bool          // the one that the peer has dialled is up
 	changedAt time.Duration // when linked changed last
@@ -97,7 +96,7 @@ func (m *Machine) onLinkUp(e LinkUp) {
 			ownEvidence: p.ownEvidence, evidenceAt: p.evidenceAt,
 		}
 	}
-	p.boot, p.name, p.level = e.Boot, e.Name, e.Level
+	p.boot, p.name = e.Boot, e.Name
 	if e.Out {
 		p.out, p.host = true, e.Host
 	} else {

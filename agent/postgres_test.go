@@ -32,12 +32,12 @@ func TestExitReasonIsReported(t *testing.T) {
 		l.step(Tick{})
 	}
 	fail(Result{})
-	if got := l.m.Status().Trouble; got != "postgres ended: a record" {
+	if got := troubleOf(l.m.Status()); got != "postgres ended: a record" {
 		t.Errorf("trouble: %q", got)
 	}
 	l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x2000}})
 	fail(Result{Ended: Exited{Why: "postgres ended: another record"}})
-	if got := l.m.Status().Trouble; got != "postgres ended: another record" {
+	if got := troubleOf(l.m.Status()); got != "postgres ended: another record" {
 		t.Errorf("trouble: %q", got)
 	}
 	l.m.pg.Running = true
@@ -85,12 +85,12 @@ func TestUnresponsiveIsReported(t *testing.T) {
 			l.step(Observed{PG: f})
 		}
 		s := l.m.Status()
-		if !strings.HasPrefix(s.StuckWhy, why) || s.Trouble != s.StuckWhy || max(s.StuckMS, s.ShutMS) != long.Milliseconds() || (s.StuckMS == 0) != (f.Mute+f.Hung == 0) {
-			t.Errorf("%s: %d ms stuck, %d ms shut, %q, %q", why, s.StuckMS, s.ShutMS, s.StuckWhy, s.Trouble)
+		if !strings.HasPrefix(s.StuckWhy, why) || troubleOf(s) != s.StuckWhy || max(s.StuckMS, s.ShutMS) != long.Milliseconds() || (s.StuckMS == 0) != (f.Mute+f.Hung == 0) {
+			t.Errorf("%s: %d ms stuck, %d ms shut, %q, %q", why, s.StuckMS, s.ShutMS, s.StuckWhy, troubleOf(s))
 		}
 		l.step(Observed{})
-		if s := l.m.Status(); s.StuckWhy+s.Trouble != "" {
-			t.Errorf("%s: it has recovered, and still reports %q, %q", why, s.StuckWhy, s.Trouble)
+		if s := l.m.Status(); s.StuckWhy+troubleOf(s) != "" {
+			t.Errorf("%s: it has recovered, and still reports %q, %q", why, s.StuckWhy, troubleOf(s))
 		}
 		var levels []slog.Level
 		for _, a := range l.all {

@@ -62,18 +62,18 @@ func (m *Machine) listProblems() (l cluster.Problems) {
 		unresponsive = "" // that is only the effect
 	}
 	if m.tablespaces.Unfit {
-		l.Add("tablespace_unusable", cluster.SeverityError, m.tablespaces.Trouble, "")
+		l.Add("tablespace_unusable", cluster.SeverityError, m.tablespaces.Defect, "")
 	}
 	m.addForgeryProblem(&l)
 	n.continuity.addProblem(&l, n.end.quality)
 	l = append(l, n.trouble...)
 	m.addDamageProblems(&l)
-	l.Add("volume_ephemeral", cluster.SeverityError, m.opt.Trouble, "")
+	l.Add("volume_ephemeral", cluster.SeverityError, m.opt.Ephemeral, "")
 
 	// What is wrong with a Postgres that runs.
 	l.Add("postgres_unresponsive", cluster.SeverityCritical, unresponsive, "")
 	if !m.tablespaces.Unfit {
-		l.Add("tablespace_at_risk", cluster.SeverityError, m.tablespaces.Trouble, "")
+		l.Add("tablespace_at_risk", cluster.SeverityError, m.tablespaces.Defect, "")
 	}
 	l.Add("logins_rejected", cluster.SeverityCritical, n.noLogin, "")
 	if n.replicationBlocker != n.noLogin { // or it would be listed twice
@@ -105,15 +105,6 @@ func (m *Machine) listProblems() (l cluster.Problems) {
 			"check Docker's logging driver, and the server or disk that it writes to")
 	}
 	return l
-}
-
-// troubleText words a problem for Status.Trouble. A problem's detail may name users' data. Those who publish that field
-// can cut off only a quote of Postgres, so any other detail is left out here.
-func troubleText(p cluster.Problem) string {
-	if public, _ := cluster.CutQuote(p.String()); public != p.Summary {
-		p = p.Public()
-	}
-	return p.String()
 }
 
 // A status goes to every peer ten times a second, and an error may be of any length.

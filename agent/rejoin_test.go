@@ -45,12 +45,12 @@ func TestCloneOfAStandby(t *testing.T) {
 	if again := l.latestTask(TaskClone); again.ID == c.ID || again.Host != "a" {
 		t.Fatalf("after a failure: rule %s, %+v", l.m.decision.rule, again)
 	}
-	if s := l.m.Status(); s.Trouble == "" {
+	if s := l.m.Status(); troubleOf(s) == "" {
 		t.Error("the failure is not reported")
 	}
 	l.step(Progress{ID: l.latestTask(TaskClone).ID, Note: "1 of 23 MB"})
-	if s := l.m.Status(); s.Trouble != "" {
-		t.Errorf("the clone makes progress, but trouble is reported: %s", s.Trouble)
+	if s := l.m.Status(); troubleOf(s) != "" {
+		t.Errorf("the clone makes progress, but trouble is reported: %s", troubleOf(s))
 	}
 	l.m.node.end.quality, l.m.node.diskTL = endForeign, 3
 	if s := l.m.Status(); !strings.Contains(s.TaskNote, "was promoted manually") {
@@ -186,8 +186,8 @@ func TestRecordThatNoStandbyReplays(t *testing.T) {
 		if clone := l.latestTask(TaskClone); (clone != nil) != c.clone || clone != nil && clone.Floor != at {
 			t.Errorf("%s: rule %s, clone %+v", c.name, l.m.decision.rule, clone)
 		}
-		if s := l.m.Status(); s.Trouble != "a record" {
-			t.Errorf("%s: trouble %q", c.name, s.Trouble)
+		if s := l.m.Status(); troubleOf(s) != "a record" {
+			t.Errorf("%s: trouble %q", c.name, troubleOf(s))
 		}
 		if !c.clone {
 			if l.latestTask(TaskStartStandby).ID == started {
@@ -196,7 +196,7 @@ func TestRecordThatNoStandbyReplays(t *testing.T) {
 			continue
 		}
 		l.finishTask(TaskClone, inspect)
-		if s := l.m.Status(); s.Trouble != "" || l.m.node.refusedRecord {
+		if s := l.m.Status(); troubleOf(s) != "" || l.m.node.refusedRecord {
 			t.Errorf("%s: after the clone: %+v", c.name, s)
 		}
 	}
@@ -236,8 +236,8 @@ func TestLostWAL(t *testing.T) {
 	for range walReadAttempts + 1 {
 		inspect(2)
 	}
-	if s := l.m.Status(); l.latestTask(TaskClone) != nil || !strings.Contains(s.Trouble, "its WAL cannot be read") {
-		t.Fatalf("without a source: %+v, %q", l.latestTask(TaskClone), s.Trouble)
+	if s := l.m.Status(); l.latestTask(TaskClone) != nil || !strings.Contains(troubleOf(s), "its WAL cannot be read") {
+		t.Fatalf("without a source: %+v, %q", l.latestTask(TaskClone), troubleOf(s))
 	}
 	l.m.node.failedWALReads, primary.Checkpoint = 0, true
 	for range walReadAttempts {
@@ -256,8 +256,8 @@ func TestLostWAL(t *testing.T) {
 	for range 2 * walReadAttempts {
 		inspect(1)
 	}
-	if s := l.m.Status(); l.latestTask(TaskClone) != nil || !strings.Contains(s.Trouble, "move this volume aside, and keep it") {
-		t.Errorf("the cluster has discarded commits since: %+v, %q", l.latestTask(TaskClone), s.Trouble)
+	if s := l.m.Status(); l.latestTask(TaskClone) != nil || !strings.Contains(troubleOf(s), "move this volume aside, and keep it") {
+		t.Errorf("the cluster has discarded commits since: %+v, %q", l.latestTask(TaskClone), troubleOf(s))
 	}
 }
 

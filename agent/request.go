@@ -51,8 +51,11 @@ func (m *Machine) handleRequest(from cluster.Incarnation, r cluster.Request) {
 		m.refuse(from, r, "this node has not joined a cluster yet: pgquorum status shows why")
 		return
 	}
-	// At is the time for which a switchover is scheduled.
-	if r.Op == cluster.OpSwitchover && (r.At != 0 || r.Cancel) {
+	if err := m.st.RequireLevel(levelNeededFor(r)); err != nil {
+		m.refuse(from, r, err.Error())
+		return
+	}
+	if concernsSchedule(r) {
 		m.schedule.handle(from, r)
 		return
 	}
@@ -94,6 +97,28 @@ func (m *Machine) handleRequest(from cluster.Incarnation, r cluster.Request) {
 	default:
 		m.refuse(from, r, "this node does not support the command "+string(r.Op))
 	}
+}
+
+// concernsSchedule reports whether a request schedules a switchover, or cancels that.
+func concernsSchedule(r cluster.Request) bool {
+	return r.Op == cluster.OpSwitchover && (r.At != 0 || r.Cancel)
+}
+
+// levelNeededFor returns the level from which the entries that a request proposes have an effect (PROTOCOL 2.5.a).
+func levelNeededFor(r cluster.Request) int {
+	switch {
+	case r.Op == cluster.OpAdd, r.Op == cluster.OpRemove:
+		return cluster.LevelNames
+	case r.Op == cluster.OpUpgrade:
+		return cluster.LevelUpgrade
+	case r.Op == cluster.OpBackup && r.TakeOver:
+		return cluster.LevelClaims
+	case r.Op == cluster.OpRestart, r.Op == cluster.OpRotateKeys, concernsSchedule(r):
+		return cluster.LevelConfig
+	case r.Op == cluster.OpRestore:
+		return cluster.LevelRestore
+	}
+	return 0
 }
 
 // The answers, one for each cluster.Outcome.

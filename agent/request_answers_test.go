@@ -26,6 +26,8 @@ func withState(change func(*cluster.State)) situation {
 	}
 }
 
+const msgUpdateFirst = "this needs the update of every member"
+
 func withLevel(level int) situation { return withState(func(s *cluster.State) { s.Level = level }) }
 
 func withoutNode(inc cluster.Incarnation) situation {
@@ -196,7 +198,6 @@ func TestRequestAnswers(t *testing.T) {
 			want: "the data that it had before the last upgrade",
 		},
 
-		"cancel on old nodes":     {before: situations{withLevel(cluster.LevelUpgradeAlone - 1)}, request: cancel, want: msgUpdateFirst},
 		"restore on old nodes":    {before: situations{withLevel(cluster.LevelRestore - 1)}, request: restore, want: msgUpdateFirst},
 		"cancel in the election":  {before: situations{withElection(cluster.CauseUpgrade)}, request: cancel, want: tooLateToCancel},
 		"upgrade without primary": {before: situations{withoutNode(1)}, request: upgrade, want: msgNoPrimary},
@@ -332,10 +333,10 @@ func TestRestartWaitsForTarget(t *testing.T) {
 // TestPrimaryShowsProgress: the status has what the primary's own tasks report, and its advice.
 func TestPrimaryShowsProgress(t *testing.T) {
 	l := newPrimary(t)
-	l.m.opt.Advice = "mount a volume"
+	l.m.opt.RestoreIgnored = "mount a volume"
 	l.step(Observed{PG: Facts{Running: true, ReadWrite: true, Cancelled: 1}})
 	advice := l.m.Status().Advice
-	if len(advice) != 2 || advice[0] != l.m.opt.Advice || !strings.HasPrefix(advice[1], "1 time a client cancelled") {
+	if len(advice) != 2 || advice[0] != l.m.opt.RestoreIgnored || !strings.HasPrefix(advice[1], "1 time a client cancelled") {
 		t.Errorf("the advice is %q", advice)
 	}
 

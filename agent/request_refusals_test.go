@@ -41,7 +41,7 @@ func TestBackupRefusals(t *testing.T) {
 	l.expectAnswer(backup, "PGQUORUM_BACKUP is not set on a")
 
 	l.m.opt.Archive = true
-	l.step(ArchiveSeen{Archive: cluster.Archive{Doubt: true, Trouble: "the bucket is full"}})
+	l.step(ArchiveSeen{Archive: cluster.Archive{Doubt: true}.WithProblems(cluster.Problems{{Severity: cluster.SeverityError, Summary: "the bucket is full"}})})
 	l.expectAnswer(backup, "It may fail, because there is TROUBLE: the bucket is full")
 
 	l.all = nil
@@ -59,7 +59,7 @@ func TestBackupRefusals(t *testing.T) {
 
 	old := newStreamingNode(t, 2, func(s *cluster.State) { s.Level = cluster.LevelClaims - 1 })
 	old.m.opt.Archive = true
-	old.expectAnswer(takeover, "does not support --take-over")
+	old.expectAnswer(takeover, msgUpdateFirst)
 }
 
 // TestArchiveClaim: only the serving primary proposes a token, for its own epoch, until raft has it (PROTOCOL 19.12).

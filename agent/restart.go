@@ -22,8 +22,6 @@ import (
 const (
 	restartTargetWait = 20 * time.Second // how long the primary tries to switch over, before it restarts in place
 	restartRetry      = time.Second      // between those attempts
-
-	msgUpdateFirst = "some nodes run an older version, which does not support this command: update them first"
 )
 
 type restartHost interface {
@@ -101,8 +99,6 @@ func (j *restartJob) handle(from cluster.Incarnation, r cluster.Request) {
 func (j *restartJob) whyNot(r cluster.Request, only cluster.Incarnation) string {
 	mb := j.st.MemberNamed(r.Target)
 	switch {
-	case j.st.Level < cluster.LevelConfig:
-		return msgUpdateFirst
 	case r.Cancel && !j.st.Restarting():
 		return "no rolling restart is in progress"
 	case r.Target != "" && (mb == nil || mb.Witness):

@@ -67,8 +67,6 @@ func (j *scheduleJob) whyNot(r cluster.Request) string {
 	mb := j.st.MemberNamed(r.Target)
 	canBePrimary := mb != nil && !mb.Witness && !mb.Learner
 	switch {
-	case j.st.Level < cluster.LevelConfig:
-		return msgUpdateFirst
 	case r.Cancel && j.st.Scheduled == nil:
 		return "no switchover is scheduled"
 	case r.Cancel:

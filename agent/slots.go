@@ -164,7 +164,7 @@ func (m *Machine) addSlotStatus(status *cluster.Status) {
 	s := &m.slots
 	status.Advice = append(status.Advice, s.advice[:min(maxStatusItems, len(s.advice))]...)
 	status.Unready = s.unready
-	status.Synced = append([]string{}, s.synced...) // never nil, which stands for a version that does not report it
+	status.Synced = append([]string{}, s.synced...) // never nil: see Status.Synced
 	if !m.node.serving {
 		return
 	}

@@ -144,7 +144,7 @@ func (j *speedJob) begin(r cluster.SpeedRound) {
 	mayHandOver := j.isPrimary() && max(j.disk.against, j.network.against) >= roundsToName-1
 	t := MeasureTask{Disk: r.Disks, Unlogged: mayHandOver}
 	for _, p := range j.peers {
-		takesPart := j.present(p) && p.status.Speed.Sample != nil // an older version would refuse the connection
+		takesPart := j.present(p) && p.status.Speed.Sample != nil // it measures too
 		if r.Links && takesPart {
 			t.Links = append(t.Links, p.inc)
 		}

@@ -5,6 +5,8 @@ package agent
 import (
 	"slices"
 	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
 )
 
 // A primary with a slow disk or network delays every commit, but keeps its lease, so no failover replaces it. While
@@ -61,7 +63,7 @@ func (j *speedJob) considerHandover(v *verdict) {
 		s.obstacle = "It stays the primary, because PGQUORUM_REPLACE_SLOW_PRIMARY is off"
 	case j.st.Paused:
 		s.obstacle = "It stays the primary while failover is paused"
-	case !s.proven && j.st.ReplacesSlowPrimary(j.epoch()):
+	case !s.proven && j.st.ResignationBefore(j.epoch()) == cluster.ResignationSlow:
 		s.obstacle = "It stays the primary, because the last one was slow too"
 	case lost != 0:
 		s.obstacle, s.command = lost.objection()

@@ -108,7 +108,6 @@ func (m *Machine) Status() cluster.Status {
 		Backlog:    m.pg.Backlog,
 		ReplayLSN:  m.pg.Replay,
 		StuckWhy:   m.pg.unresponsiveReason(),
-		Altered:    m.maintenance.altered,
 		Barred:     n.replicationBlocker != "",
 		NoLogin:    n.noLogin,
 		Config:     m.restart.config,
@@ -139,12 +138,12 @@ func (m *Machine) Status() cluster.Status {
 		s.NextXID = m.pg.NextXID
 	}
 	s.Problems = bounded(m.listProblems())
-	s.Trouble = troubleText(s.Problems.Trouble())
+	s.NotCompared = m.image.notCompared()
 
 	// Each of these may add advice, which the operator sees in this order.
 	s.Advice = m.image.advice(n.serving)
-	if m.opt.Advice != "" {
-		s.Advice = append([]string{m.opt.Advice}, s.Advice...)
+	if m.opt.RestoreIgnored != "" {
+		s.Advice = append([]string{m.opt.RestoreIgnored}, s.Advice...)
 	}
 	m.addUpgradeCopyStatus(&s)
 	m.backups.addStatus(&s)
@@ -311,7 +310,7 @@ func (m *Machine) View() *view.View {
 		v.Decision, v.Rule = m.leader.why, m.leader.rule
 	case m.Idle() && m.st.Restarting(): // the operator may watch on any node, so each works out the leader's row M420
 		if why := m.leaderView().RestartWait(); why != "" {
-			v.Decision, v.Rule = cluster.RestartWaits+why, "M420"
+			v.Decision, v.Rule = cluster.RestartWaits+why, cluster.RuleRestartWaits
 		}
 	}
 	for _, p := range m.peers {

@@ -110,7 +110,7 @@ func TestOneWarningIsEnough(t *testing.T) {
 		}
 		l.now += maxRetryDelay
 		l.step(Tick{})
-		if got, want := l.m.Status().Trouble, []string{"", "disconnecting from the last primary: wal receiver has not ended"}[try]; got != want {
+		if got, want := troubleOf(l.m.Status()), []string{"", "disconnecting from the last primary: wal receiver has not ended"}[try]; got != want {
 			t.Errorf("after %d failures of a fence: trouble %q, want %q", try+1, got, want)
 		}
 	}

@@ -38,7 +38,7 @@ func TestSuspendedPrimaryGoesOn(t *testing.T) {
 	l.step(Unanswered{For: time.Minute})
 	l.receive(2, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: cluster.Position{Timeline: 2, LSN: 0x3000}}})
 	polled, _ := l.m.PollInterval()
-	if s := l.m.Status(); polled || l.m.Service().Writes || l.m.View().Serving() || s.StuckWhy != "" || s.Trouble == "" || l.m.watchdog.deadline > l.now {
+	if s := l.m.Status(); polled || l.m.Service().Writes || l.m.View().Serving() || s.StuckWhy != "" || troubleOf(s) == "" || l.m.watchdog.deadline > l.now {
 		t.Fatalf("while suspended: polled %v, service %+v, status %+v", polled, l.m.Service(), s)
 	}
 	if id := l.latestTaskID(); id != 0 {

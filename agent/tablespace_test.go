@@ -11,14 +11,14 @@ import (
 // TestStandbyWithoutItsTablespace: a standby that runs on another node's files is killed. It is cloned once its
 // position is known, which is the floor of the clone. A primary keeps running (PROTOCOL 8.7, 8.4).
 func TestStandbyWithoutItsTablespace(t *testing.T) {
-	unfit := TablespacesSeen{Trouble: "a uses the same directory", Unfit: true}
+	unfit := TablespacesSeen{Defect: "a uses the same directory", Unfit: true}
 	at := cluster.Position{Timeline: 2, LSN: 0x3000}
 	inspect := Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: at}
 	l := newHarness(t, 2, healthyState(), nil)
 	l.finishTask(TaskInspect, inspect)
 	l.finishTask(TaskStartStandby, Result{})
-	l.step(TablespacesSeen{Trouble: "it is lost with the container"})
-	if s := l.m.Status(); l.latestTask(TaskKill) != nil || s.Trouble == "" || !s.Eligible {
+	l.step(TablespacesSeen{Defect: "it is lost with the container"})
+	if s := l.m.Status(); l.latestTask(TaskKill) != nil || troubleOf(s) == "" || !s.Eligible {
 		t.Fatalf("for a warning: %+v", s)
 	}
 	l.step(unfit)
@@ -33,7 +33,7 @@ func TestStandbyWithoutItsTablespace(t *testing.T) {
 	if l.latestTask(TaskClone) != nil {
 		t.Fatal("it is cloned before its position is known")
 	}
-	if s := l.m.Status(); s.Eligible || s.Trouble != unfit.Trouble {
+	if s := l.m.Status(); s.Eligible || troubleOf(s) != unfit.Defect {
 		t.Errorf("%+v", s)
 	}
 	l.finishTask(TaskInspect, inspect)
@@ -44,7 +44,7 @@ func TestStandbyWithoutItsTablespace(t *testing.T) {
 		t.Fatalf("rule %s: %s; %+v", l.m.decision.rule, l.m.decision.Why, c)
 	}
 	l.finishTask(TaskClone, inspect)
-	if s := l.m.Status(); s.Trouble != "" || !s.Eligible {
+	if s := l.m.Status(); troubleOf(s) != "" || !s.Eligible {
 		t.Errorf("after the clone: %+v", s)
 	}
 
@@ -57,7 +57,7 @@ func TestStandbyWithoutItsTablespace(t *testing.T) {
 
 	l = newHarness(t, 2, healthyState(), nil)
 	l.finishTask(TaskInspect, Result{Disk: cluster.DiskInterrupted, Position: at}) // and there is no node to clone
-	l.step(TablespacesSeen{Trouble: "the files of tablespace 16384 are gone"})
+	l.step(TablespacesSeen{Defect: "the files of tablespace 16384 are gone"})
 	inspected := l.latestTask(TaskInspect)
 	l.step(TablespacesSeen{})
 	if again := l.latestTask(TaskInspect); again == nil || inspected != nil && again.ID == inspected.ID {
@@ -70,7 +70,7 @@ func TestStandbyWithoutItsTablespace(t *testing.T) {
 func TestOtherClusterWithoutItsTablespace(t *testing.T) {
 	at := cluster.Position{Timeline: 2, LSN: 0x3000}
 	l := newHarness(t, 2, healthyState(), nil)
-	l.step(TablespacesSeen{Trouble: "it is lost with the container", Unfit: true})
+	l.step(TablespacesSeen{Defect: "it is lost with the container", Unfit: true})
 	l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: at, Port: 5432, Serving: true, Checkpoint: true}})
 	l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 8, DiskTL: 2, HighestTL: 2, Known: true, Position: at})
 	if c := l.latestTask(TaskClone); c != nil || l.m.decision.rule != "R150" {

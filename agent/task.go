@@ -11,7 +11,6 @@ package agent
 
 import (
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -341,7 +340,6 @@ type Result struct {
 	// Of TaskMaintenance.
 	Kept     []cluster.RetainedWAL // WAL retained for absent members
 	Problems cluster.Problems      // what the checks found
-	Hoard    string                // superseded by Problems: what retains too much WAL
 	Barred   string                // why other nodes could not follow this one, or its pg_hba.conf is wrong
 	NoLogin  string                // why pg_hba.conf rejects every client
 	Slots    []string              // on the primary: the logical slots that are to survive a failover
@@ -350,8 +348,6 @@ type Result struct {
 	Decoding bool                  // wal_level allows logical slots
 	Dormant  bool                  // but there is none, and the first one will write WAL
 	Raised   bool                  // a subscription's synchronous_commit was raised
-	Full     string                // superseded by Problems: that the connections are used up
-	Holder   string                // superseded by Problems: who holds them
 
 	Ended Exited // a TaskStartStandby that has failed: why Postgres exited meanwhile
 
@@ -362,7 +358,6 @@ type Result struct {
 	Stale     string             // TaskCheckImage: the indexes in use that this primary lacks, because they are not replicated
 	Withdrawn string             // TaskAdmit, TaskCheckImage: such indexes that are out of use until they are rebuilt
 	Obstacle  string             // TaskCheckImage: why those need an operator
-	Altered   []string           // TaskMaintenance: the settings of ALTER SYSTEM, as in cluster.Status
 	Advice    []string           // TaskCheckImage, TaskMaintenance: what could be done for the data
 	Weak      int                // TaskCheckImage: how many roles, databases and functions lower synchronous_commit
 	NotCopied []string           // TaskCheckImage: what is not replicated to standbys
@@ -377,18 +372,6 @@ type Result struct {
 	// from TaskUpgrade, TaskRestore and TaskCheckAlternate.
 	Beside cluster.Upgraded
 	Note   string // TaskDryRunUpgrade: the summary of the dry run; TaskRestore: what would be lost
-}
-
-// problems returns Problems, and adds those in the superseded fields, which a shell written for 0.2.0 still sets.
-func (r *Result) problems() cluster.Problems {
-	l := slices.Clone(r.Problems)
-	if r.Full != "" {
-		l = append(l, cluster.Problem{
-			Code: cluster.ProblemConnections, Severity: cluster.SeverityCritical, Summary: r.Full, Detail: r.Holder,
-		})
-	}
-	l.Add(cluster.ProblemWALRetained, cluster.SeverityError, r.Hoard, "")
-	return l
 }
 
 // The shell joins the following errors to the cause of a failure, so most of their texts continue a sentence.

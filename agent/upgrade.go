@@ -77,8 +77,6 @@ func (m *Machine) handleUpgrade(from cluster.Incarnation, r cluster.Request) {
 	rollback := m.st.WayBack
 	needsRollbackCopy := r.Finish || r.Undo
 	switch {
-	case m.st.Level < levelNeededFor(r):
-		m.refuse(from, r, msgUpdateFirst)
 	case needsRollbackCopy && rollback == nil:
 		m.refuse(from, r, "no node keeps data from before "+withArticle(r.Op))
 	case needsRollbackCopy && rollback.Op() != r.Op:
@@ -97,18 +95,6 @@ func (m *Machine) handleUpgrade(from cluster.Incarnation, r cluster.Request) {
 	default:
 		m.beginUpgrade(from, r)
 	}
-}
-
-// levelNeededFor is the level of the protocol that all nodes must know for a request.
-func levelNeededFor(r cluster.Request) int {
-	level := cluster.LevelUpgrade
-	if r.Op == cluster.OpRestore {
-		level = max(level, cluster.LevelRestore)
-	}
-	if r.Cancel { // an older primary would ignore the flag, and begin an upgrade
-		level = max(level, cluster.LevelUpgradeAlone)
-	}
-	return level
 }
 
 // forwardUpgrade passes a request on to the primary, or refuses it.
@@ -163,7 +149,7 @@ func upgradePartner(m *Machine) (cluster.Incarnation, string) {
 	case hasOtherDataVoter(m.st, m.opt.Self):
 		return m.chooseTarget("")
 	case m.st.Level < cluster.LevelUpgradeCopy:
-		return 0, "some nodes run an older version, which cannot upgrade a cluster with one data node: update them first"
+		return 0, m.st.RequireLevel(cluster.LevelUpgradeCopy).Error()
 	case !m.st.UpgradesCopy():
 		return 0, "the members are changing: try again"
 	}
@@ -325,8 +311,7 @@ func (m *Machine) upgradeAwaitsIndexes() bool {
 func (m *Machine) upgradeFailed(why string) {
 	attempt := &m.upgrade.attempt
 	r := attempt.request
-	// An older node would ignore the flag, and take this for another request.
-	if attempt.phase == upgradeDryRun && m.st.Level >= cluster.LevelUpgradeAlone {
+	if attempt.phase == upgradeDryRun {
 		m.askDryRunNode(cluster.Request{ID: r.ID, Op: attempt.order().Op, Cancel: true})
 	}
 	*attempt = upgradeAttempt{}

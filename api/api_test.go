@@ -148,8 +148,8 @@ func TestParseBytes(t *testing.T) {
 // application hosts. The local socket shows these, the HTTP port does not.
 func TestSecretsStayLocal(t *testing.T) {
 	v := onPrimary()
-	v.Local.Trouble, v.Local.Said = `postgres ended: FATAL:  key "hunter3" (in the WAL)`, "role with pasword hunter2"
-	v.Decision = v.Local.Trouble
+	v.Decision, v.Local.Said = `postgres ended: FATAL:  key "hunter3" (in the WAL)`, "role with pasword hunter2"
+	v.Local.Problems, v.Local.NotCompared = failure(v.Decision), "could not read database secret"
 	v.Local.Differs, v.Local.NotCopied, v.Local.Advice = []string{"database secret"}, []string{"index secret"}, []string{"table secret"}
 	secrets := []string{"hunter2", "hunter3", "in the WAL", "database secret", "index secret", "table secret", v.Gateways[0].Address}
 	on := func(h http.Handler, path string) (seen []string) {
@@ -211,6 +211,6 @@ func TestNewcomer(t *testing.T) {
 	check(waits, reconnects)
 	v.State.Level--
 	check(blocked, reconnects)
-	v.Peers[1].LinkAge, v.Peers[0].Status.Trouble = time.Second, "it has diverged"
+	v.Peers[1].LinkAge, v.Peers[0].Status.Problems = time.Second, failure("it has diverged")
 	check(blocked, "following")
 }

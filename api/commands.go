@@ -129,7 +129,7 @@ func executeRequest(ctx context.Context, opt Options, o cluster.Request) (code i
 	opt.Log.Info("command received", "action", o.Op, "peer", o.Target)
 	res, err := opt.Node.Request(ctx, o)
 	result := "error"
-	switch res = res.WithOutcome(); {
+	switch {
 	case errors.Is(err, context.DeadlineExceeded):
 		code, res = http.StatusGatewayTimeout, cluster.OutcomeUnknown.Response("no result yet; the command may still complete")
 	case err != nil:

@@ -51,13 +51,13 @@ func commitWait(v *view.View) *status.Wait {
 		default:
 			w.For = append(w.For, string(name))
 			m := member(v, name, inc)
-			why = append(why, m.Name+": "+cmp.Or(m.Trouble, m.WhyNot, m.State))
+			why = append(why, m.Name+": "+cmp.Or(ownProblems(v, inc).Trouble().Brief(), m.WhyNot, m.State))
 		}
 	}
 	switch acks := len(all); {
 	case acks >= d.K: // enough standbys stream, but none acknowledges
 		w.For = all
-		why = []string{cmp.Or(p.Trouble, "no acknowledgement from "+strings.Join(all, " and ")+", although replication is connected")}
+		why = []string{cmp.Or(p.Problems.Trouble().Brief(), "no acknowledgement from "+strings.Join(all, " and ")+", although replication is connected")}
 	case acks == 0:
 		why = append([]string{"no standby acknowledges"}, why...)
 	default:

@@ -17,7 +17,7 @@ func commitsWait(d time.Duration) *view.View {
 		v.Local.Senders, v.Local.StuckMS = nil, d.Milliseconds()
 		v.Peers[0] = peerOf("pg2", pg2, cluster.Status{
 			Role: cluster.RoleDown, Epoch: 2, Task: "start_standby", TaskNote: "starting Postgres as a standby", Eligible: true,
-			Trouble: `postgres cannot replay a record of Tablespace: FATAL:  directory "/ts" does not exist (replaying the WAL record at 0/3033A78 for Tablespace/CREATE: 16384 "/ts")`,
+			Problems: failure(`postgres cannot replay a record of Tablespace: FATAL:  directory "/ts" does not exist (replaying the WAL record at 0/3033A78 for Tablespace/CREATE: 16384 "/ts")`),
 		})
 		v.Peers[1].Linked, v.Peers[1].LinkAge, v.Peers[1].StatusAge = false, time.Minute, time.Minute
 		v.Unreached = map[cluster.NodeName]string{"pg3": "connection refused"}

@@ -144,7 +144,10 @@ func TestPatchAnswers(t *testing.T) {
 				defer n.mu.Unlock()
 				n.view = next
 			})
-			return cluster.Response{OK: r.Op != c.refuses, Msg: "no" + cluster.NothingDoneSuffix}, nil
+			if r.Op == c.refuses {
+				return cluster.OutcomeRefused.Response("no"), nil
+			}
+			return cluster.OutcomeDone.Response(""), nil
 		}
 		w := asOperator(t, NewHTTP(Options{Node: n, Token: apiToken}), "PATCH /config", `{"pause": true, "postgresql": {"parameters": {"work_mem": "8MB"}}}`)
 		if text := w.Body.String(); w.Code != c.code || !strings.Contains(text, c.text) || !slices.Equal(did, c.did) || c.code == 200 && !strings.Contains(text, `"pause": true`) {
@@ -158,7 +161,7 @@ func TestPatchOfWhatWasRead(t *testing.T) {
 	var did []cluster.Request
 	n := &fakeNode{view: configured(), request: func(_ context.Context, r cluster.Request) (cluster.Response, error) {
 		did = append(did, r)
-		return cluster.Response{Msg: "no" + cluster.NothingDoneSuffix}, nil
+		return cluster.OutcomeRefused.Response("no"), nil
 	}}
 	h := NewHTTP(Options{Node: n, Token: apiToken})
 	edited := strings.Replace(asOperator(t, h, "GET /config", "").Body.String(), "37MB", "8MB", 1)
@@ -222,14 +225,6 @@ func TestInvalidConfig(t *testing.T) {
 	v.Peers[1].Status.Config.Invalid = "syntax error"
 	if d := Status(v); d.Redundant || len(d.Problems.On("pg3").With(cluster.ProblemConfigInvalid)) != 1 {
 		t.Errorf("invalid: %+v", d)
-	}
-}
-
-func TestAlterSystemWarningEnds(t *testing.T) {
-	v := configured()
-	v.Local.Altered, v.Peers[0].Status.Altered = []string{"jit=1"}, []string{"jit=2"}
-	if got := Status(v).Members[0].Advice; len(got) > 0 {
-		t.Error(got)
 	}
 }
 

@@ -69,7 +69,7 @@ func patroniConfigOf(s *cluster.State, operator bool) patroniConfig {
 func (f *httpHandler) serveConfig(w http.ResponseWriter, operator bool) {
 	s := f.opt.Node.View().ConfigState()
 	if s == nil || s.Config().Version == 0 {
-		writeJSON(w, http.StatusServiceUnavailable, status.Outcome{Message: "the configuration is not replicated yet: the cluster is not formed, or some nodes run an older version"})
+		writeJSON(w, http.StatusServiceUnavailable, status.Outcome{Message: "the configuration is not replicated yet: the cluster is not formed, or a member has yet to be updated"})
 		return
 	}
 	writeJSON(w, http.StatusOK, patroniConfigOf(s, operator))

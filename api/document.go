@@ -76,7 +76,7 @@ func describeCluster(v *view.View) status.Doc {
 	}
 	d.Backups, d.LastBackups, d.Risks, d.Planned = backupStatus(v), lastBackups(v), risks(v), plannedWork(v)
 	d.Redundant, d.OneCopy, d.Update, d.Upgrade, d.Waits = redundant(v), v.OneCopy(), updateStatus(s), upgradeStatus(v), commitWait(v)
-	d.Restore = restoreStatus(v)
+	d.Restore, d.Progress = restoreStatus(v), cmp.Or(upgradeProgress(v), restoreProgress(v))
 	d.Redundancy = redundancy(v)
 	if d.Redundant {
 		d.Caveat = redundancyCaveat(s)
@@ -92,7 +92,7 @@ func describeCluster(v *view.View) status.Doc {
 // bootstrapProgress describes the progress of the bootstrap.
 func bootstrapProgress(v *view.View) string {
 	s := v.State
-	if founder, _ := v.StatusOf(s.Founder); s.Phase == cluster.PhaseBlank && founder != nil && founder.Trouble != "" {
+	if founder, _ := v.StatusOf(s.Founder); s.Phase == cluster.PhaseBlank && founder != nil && founder.Problems.Serious() {
 		return "there is no database: initialization has failed on " + string(s.NameOf(s.Founder))
 	}
 	if s.Phase == cluster.PhaseBlank {
@@ -106,7 +106,7 @@ func bootstrapProgress(v *view.View) string {
 func redact(d status.Doc) status.Doc {
 	d.RemoveDetails()
 	for i := range d.Members {
-		d.Members[i].Differs, d.Members[i].NotCopied, d.Members[i].Advice = nil, nil, nil
+		d.Members[i].Differs, d.Members[i].NotCopied, d.Members[i].Advice, d.Members[i].NotCompared = nil, nil, nil, ""
 	}
 	for i := range d.Gateways {
 		d.Gateways[i].Address = ""
@@ -160,8 +160,7 @@ func backupStatus(v *view.View) *status.Backups {
 	if len(lacking) > 0 {
 		b.Lacking = "PGQUORUM_BACKUP is missing on " + strings.Join(lacking, ", ") + ": no backups are taken while such a node is the primary"
 	}
-	// Answers is set by a version that reports which of the operators' requests a base backup has answered.
-	if a := p.Archive; a != nil && a.Answers && a.Asked > 0 {
+	if a := p.Archive; a != nil && a.Asked > 0 {
 		b.Requests = &status.BackupRequests{Asked: a.Asked, Answered: a.Answered, Failure: a.Failure, Blocked: a.Blocked}
 	}
 	return b
@@ -214,20 +213,36 @@ func durability(s *cluster.State, d cluster.Durability) status.Durability {
 	return out
 }
 
-// upgradeStatus describes a major upgrade in progress, or which node keeps the rollback copy (PROTOCOL 20). Otherwise
-// it returns "".
-func upgradeStatus(v *view.View) string {
+// upgradeProgress says how far a major upgrade is, or returns "" if none is under way (PROTOCOL 20).
+func upgradeProgress(v *view.View) string {
 	s := v.State
 	p, _ := v.PrimaryStatus()
 	stopped := s.Phase == cluster.PhaseElecting && s.Election.Cause == cluster.CauseUpgrade
 	switch {
 	// The only data node of a cluster upgrades a copy of its data, so a restart does no harm there.
 	case stopped && s.UpgradesCopy():
-		return "under way: the database is stopped for it. A restart of the node would end it"
+		return "the database is stopped for it. A restart of the node would end it"
 	case stopped:
-		return "under way: the database is stopped for it. Do not restart the nodes"
-	case p != nil && p.Upgrading != "":
-		return "under way: " + p.Upgrading
+		return "the database is stopped for it. Do not restart the nodes"
+	case p != nil:
+		return p.Upgrading
+	}
+	return ""
+}
+
+// restoreProgress is upgradeProgress for a restore (PROTOCOL 25).
+func restoreProgress(v *view.View) string {
+	if p, _ := v.PrimaryStatus(); p != nil {
+		return p.Restoring
+	}
+	return ""
+}
+
+// upgradeStatus describes a major upgrade in progress, or which node keeps the rollback copy. Otherwise it returns "".
+func upgradeStatus(v *view.View) string {
+	switch s, progress := v.State, upgradeProgress(v); {
+	case progress != "":
+		return "under way: " + progress
 	// WayBack names the old data that one node, the keeper, has since the last upgrade or restore.
 	case s.WayBack != nil && s.WayBack.Op() == cluster.OpUpgrade:
 		return cmp.Or(v.RollbackDefect(), fmt.Sprintf("%s keeps a rollback copy from before Postgres %d: `pgquorum upgrade --finish` deletes it%s, and `--undo` rolls back to it",
@@ -236,11 +251,11 @@ func upgradeStatus(v *view.View) string {
 	return ""
 }
 
-// restoreStatus is upgradeStatus for a restore (PROTOCOL 25).
+// restoreStatus is upgradeStatus for a restore.
 func restoreStatus(v *view.View) string {
-	switch p, _ := v.PrimaryStatus(); {
-	case p != nil && p.Restoring != "":
-		return "under way: " + p.Restoring
+	switch progress := restoreProgress(v); {
+	case progress != "":
+		return "under way: " + progress
 	case v.State.WayBack.Op() == cluster.OpRestore:
 		return cmp.Or(v.RollbackDefect(), fmt.Sprintf("%s keeps the data from before the restore to %s: `pgquorum restore --finish` deletes it%s, and `--undo` goes back to it",
 			v.State.NameOf(v.State.WayBack.Keeper), v.State.WayBack.RestoredTo, finishCondition(v)))
@@ -263,10 +278,8 @@ func updateStatus(s *cluster.State) string {
 		newest = max(newest, m.Level)
 	}
 	var older []string
-	for _, m := range s.Members {
-		if max(m.Level, 1) < newest && !m.Quarantined {
-			older = append(older, fmt.Sprintf("%s runs %s", m.Name, cmp.Or(m.Version, "an older version")))
-		}
+	for _, m := range s.OutdatedMembers(newest) {
+		older = append(older, fmt.Sprintf("%s runs %s", m.Name, cmp.Or(m.Version, "an older version")))
 	}
 	if len(older) == 0 {
 		return ""
@@ -278,11 +291,7 @@ func updateStatus(s *cluster.State) string {
 func history(s *cluster.State) []status.Event {
 	out := make([]status.Event, 0, len(s.History))
 	for _, h := range s.History {
-		e := status.Event{Index: h.Index, Epoch: uint64(h.Epoch), What: h.What, Rule: string(h.Rule), Detail: h.Detail, At: formatTime(h.At), Reports: h.Reports}
-		// The handover of a slow or unreachable primary is stored as CausePgDown, but shown as a switchover.
-		if reason, down := strings.CutPrefix(h.Detail, string(cluster.CausePgDown)); down && h.What == "begin_election" {
-			e.Detail = string(s.ReportedCause(h.Epoch, cluster.CausePgDown)) + reason
-		}
+		e := status.Event{Index: h.Index, Epoch: uint64(h.Epoch), What: h.What, Rule: string(h.Rule), Detail: s.ReportedDetail(h), At: formatTime(h.At), Reports: h.Reports}
 		for _, t := range h.Timings {
 			e.Timings = append(e.Timings, status.Timing{Name: t.Name, MS: t.MS})
 		}
@@ -300,9 +309,11 @@ func primaryChanges(v *view.View) []status.Change {
 		if i > 0 {
 			before := s.Epochs[i-1].Primary
 			c.Before, c.Why = v.Label(before), s.WhyElected(e.Epoch, e.Cause, v.NameOf(before))
+			cause := s.ReportedCause(e.Epoch, e.Cause)
+			c.Cause = string(cause)
 			// A Lossy epoch may lack acknowledged commits. That is intended only in a restore or a rollback.
 			wentBack := e.Cause == cluster.CauseRestore || e.Cause.Undoes()
-			c.Planned = wentBack || (planned(s.ReportedCause(e.Epoch, e.Cause)) && !e.Lossy)
+			c.Planned = wentBack || (planned(cause) && !e.Lossy)
 		}
 		if e.Down > 0 && e.Served != 0 {
 			ms := max(0, e.Served-e.Down)
@@ -344,7 +355,7 @@ func formatTime(ms int64) string {
 }
 
 // shortOfSpace reports whether a node would refuse writes as the primary, or is about to stop for lack of disk space
-// (PROTOCOL 12.14). Older versions report only their pressure.
+// (PROTOCOL 12.14).
 func shortOfSpace(v *view.View, inc cluster.Incarnation) bool {
 	s, _ := v.StatusOf(inc)
 	return s != nil && (s.Disk.Short != "" || s.Room >= cluster.PressureReadOnly)

@@ -51,7 +51,7 @@ func TestFirstStart(t *testing.T) {
 func TestFirstStartFails(t *testing.T) {
 	v := onStandby()
 	v.State.Founder, v.State.Phase, v.State.Epochs = pg1, cluster.PhaseBlank, nil
-	v.Peers[0] = peerOf("pg1", pg1, cluster.Status{Role: cluster.RoleDown, Trouble: "the first initialisation of the data failed"})
+	v.Peers[0] = peerOf("pg1", pg1, cluster.Status{Role: cluster.RoleDown, Problems: failure("the first initialisation of the data failed")})
 	if got := Status(v).Forming; !strings.HasPrefix(got, "there is no database: initialization has failed on pg1") {
 		t.Error(got)
 	}
@@ -97,7 +97,7 @@ func TestRedundancyNeedsDiskSpace(t *testing.T) {
 		t.Errorf("redundant: %t, %+v", d.Redundant, d.Members[1])
 	}
 	if standby.Disk, standby.Room = (cluster.DiskBudget{}), cluster.PressureReadOnly; redundant(v) {
-		t.Error("the full disk of an older version is ignored")
+		t.Error("a disk that would refuse writes is ignored")
 	}
 }
 

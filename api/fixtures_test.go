@@ -148,7 +148,7 @@ func following(self cluster.NodeName) *view.View {
 		Name: self, Self: pg1, Version: "0.1", Now: time.Second, Forming: "it belongs to a standby cluster",
 		Local: cluster.Status{Role: cluster.RoleFollowing, Streaming: self == "pg2", Position: cluster.Position{LSN: end}, ReplayLSN: end},
 		Followers: []view.Follower{
-			{Name: "pg1", State: cluster.FollowDetached, Source: "old:5432", Replayed: end, Trouble: "old:5432 does not answer"},
+			{Name: "pg1", State: cluster.FollowDetached, Source: "old:5432", Replayed: end, Failure: "old:5432 does not answer"},
 			{Name: "pg2",
 				State: cluster.FollowStreaming, Source: "old:5432", Replayed: end, LagKnown: true, LagBytes: 2 << 20, LagMS: 1500, Retained: 3 << 20},
 			{Name: "pg3", State: cluster.FollowCloning, Source: "old:5432", Note: "copying: 12 of 23 MB"},
@@ -276,10 +276,10 @@ func badSituations() []situation {
 		{"commits wait", commitsWait(12 * time.Second)},
 		{"removed", change(partitionedStandby(), func(v *view.View) {
 			v.Removed = "an operator removed pg2 from the cluster"
-			v.Local = cluster.Status{Role: cluster.RoleDown, Epoch: 2, Trouble: v.Removed}
+			v.Local = cluster.Status{Role: cluster.RoleDown, Epoch: 2, Problems: failure(v.Removed)}
 		})},
 		{"wrong data", change(onStandby(), func(v *view.View) {
-			v.Local = cluster.Status{Role: cluster.RoleDown, Trouble: "PGDATA belongs to another Postgres cluster", WhyNot: "no data"}
+			v.Local = cluster.Status{Role: cluster.RoleDown, Problems: failure("PGDATA belongs to another Postgres cluster"), WhyNot: "no data"}
 		})},
 	}
 }
@@ -315,4 +315,9 @@ func partitionedStandby() *view.View {
 			v.Peers[i].Linked, v.Peers[i].LinkAge, v.Peers[i].StatusAge = false, time.Minute, time.Minute
 		}
 	})
+}
+
+// failure is the list of a node with one serious problem.
+func failure(text string) cluster.Problems {
+	return cluster.Problems{cluster.NewProblem(cluster.ProblemTaskFailed, cluster.SeverityError, text, "")}
 }

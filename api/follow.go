@@ -31,14 +31,14 @@ func isStandbyWitness(v *view.View) bool { return slices.Contains(v.FollowWitnes
 
 // followerHealth describes a node of a standby cluster in one line.
 func followerHealth(f *view.Follower) string {
-	return "a standby cluster; " + cmp.Or(f.Trouble, f.Note, string(f.State)+" from "+f.Source)
+	return "a standby cluster; " + cmp.Or(f.Failure, f.Note, string(f.State)+" from "+f.Source)
 }
 
 func followers(v *view.View) (all []status.Follower) {
 	for _, f := range v.Followers {
 		out := status.Follower{
 			Name: string(f.Name), State: string(f.State), Source: f.Source, Leader: f.Name == v.StandbyLeader(),
-			Task: f.Note, Trouble: f.Trouble, RetainedBytes: f.Retained, DataCopy: f.DataCopy, Config: memberConfig(f.Config, false),
+			Task: f.Note, RetainedBytes: f.Retained, DataCopy: f.DataCopy, Config: memberConfig(f.Config, false),
 		}
 		if f.Replayed != 0 {
 			out.LSN = f.Replayed.String()

@@ -69,7 +69,7 @@ func member(v *view.View, name cluster.NodeName, inc cluster.Incarnation) status
 	}
 	s, _ := v.StatusOf(inc)
 	if s != nil && inc != 0 {
-		m.Epoch, m.Trouble, m.Differs, m.NotCopied, m.Advice = uint64(s.Epoch), s.Trouble, s.Differs, s.NotCopied, s.Advice
+		m.Epoch, m.Differs, m.NotCopied, m.Advice, m.NotCompared = uint64(s.Epoch), s.Differs, s.NotCopied, s.Advice, s.NotCompared
 		if m.Linked {
 			m.LagSeconds = s.LagS
 		}
@@ -79,13 +79,13 @@ func member(v *view.View, name cluster.NodeName, inc cluster.Incarnation) status
 		if s.Position.LSN != 0 && (s.Known || s.Role != cluster.RoleDown) {
 			m.Timeline, m.LSN = uint32(s.Position.Timeline), s.Position.LSN.String()
 		}
-		m.Task = strings.TrimSuffix(s.Task+": "+s.TaskNote, ": ")
+		m.Task, m.TaskNote = strings.TrimSuffix(s.Task+": "+s.TaskNote, ": "), s.TaskNote
 		m.Config = memberConfig(s.Config, inc == v.Primary())
 		if m.Config != nil {
 			m.Config.Stale = s.Stale.Config || s.Role == cluster.RoleDown
 		}
 		if inc == v.Primary() {
-			m.LeaseMS, m.Advice = v.LeaseLeft().Milliseconds(), slices.Concat(m.Advice, alterSystemWarnings(v, s))
+			m.LeaseMS = v.LeaseLeft().Milliseconds()
 		}
 	}
 	m.WhyNot = whyNot(v, name, inc, s, m)
@@ -118,33 +118,6 @@ func scrubStatus(s cluster.Scrub) *status.Scrub {
 	return out
 }
 
-// alterSystemWarnings warns of ALTER SYSTEM settings that differ between the primary and a standby. Nothing replicates
-// them until the cluster has a configuration.
-func alterSystemWarnings(v *view.View, primary *cluster.Status) []string {
-	if v.State.Config().Version > 0 {
-		return nil
-	}
-	var names []string
-	for _, m := range v.State.Members {
-		s, _ := v.StatusOf(m.Inc)
-		if s == nil || s.Altered == nil || primary.Altered == nil || !v.Streaming(m.Inc) {
-			continue
-		}
-		for _, a := range slices.Concat(s.Altered, primary.Altered) {
-			if !slices.Contains(s.Altered, a) || !slices.Contains(primary.Altered, a) {
-				name, _, _ := strings.Cut(a, "=")
-				names = append(names, name)
-			}
-		}
-	}
-	slices.Sort(names)
-	if names == nil {
-		return nil
-	}
-	return []string{"ALTER SYSTEM changes one node only, so the next primary may have a different " + strings.Join(slices.Compact(names), ", ") +
-		". Run it on every node, or RESET it and use the compose file (docs/reference/configuration.md). `pgquorum doctor` shows the values"}
-}
-
 // postgresAddress returns where this node reaches a node's Postgres.
 func postgresAddress(v *view.View, inc cluster.Incarnation) (host string, port int) {
 	if inc == v.Self {
@@ -165,11 +138,23 @@ func retainedWAL(v *view.View, inc cluster.Incarnation, m status.Member) *status
 	}
 	// Kept has an entry for each absent member's slot. Gone means that its WAL is no longer retained.
 	i := slices.IndexFunc(p.Kept, func(k cluster.RetainedWAL) bool { return k.Inc == inc })
-	if m.State == status.StateCloning || i < 0 || (p.Kept[i].Gone && m.Linked && m.Trouble == "") || (!p.Kept[i].Gone && p.Kept[i].Bytes < cluster.SegmentBytes) {
+	if m.State == status.StateCloning || i < 0 {
 		return nil
 	}
 	k := p.Kept[i]
+	isHealthy := m.Linked && !ownProblems(v, inc).Serious()
+	if (k.Gone && isHealthy) || (!k.Gone && k.Bytes < cluster.SegmentBytes) {
+		return nil
+	}
 	return &status.Kept{Bytes: k.Bytes, Most: k.Most, Gone: k.Gone}
+}
+
+// ownProblems returns the problems that a node has found itself.
+func ownProblems(v *view.View, inc cluster.Incarnation) cluster.Problems {
+	if s, _ := v.StatusOf(inc); s != nil {
+		return s.Problems
+	}
+	return nil
 }
 
 func role(v *view.View, inc cluster.Incarnation) string {
@@ -256,8 +241,8 @@ func stateOf(v *view.View, inc cluster.Incarnation) string {
 const reconnectPatience = 30 * time.Second
 
 // joinIsBlocked reports whether a joining node cannot join until an operator repairs a standby. No member is added
-// while a change of the durability set is pending, and that waits for a standby. From LevelMerge on, which needs a
-// recent version on all nodes, the cluster resolves this by itself (PROTOCOL 3.3.h).
+// while a change of the durability set is pending, and that waits for a standby. From LevelMerge on the cluster
+// resolves this by itself (PROTOCOL 3.3.h), but a lost member of an old release keeps that level out of force.
 func joinIsBlocked(v *view.View, inc cluster.Incarnation) bool {
 	return v.State.Level < cluster.LevelMerge && v.Stalled() && (!slices.ContainsFunc(v.State.Pending.Set, v.Reconnecting) || v.Peer(inc).LinkAge > reconnectPatience)
 }
@@ -277,7 +262,7 @@ func whyNot(v *view.View, name cluster.NodeName, inc cluster.Incarnation, s *clu
 		return describeUnreachable(v, name, inc)
 	}
 	if m.Role == status.RolePrimary || m.Role == status.RoleWitness || m.Role == status.RoleNone || v.State == nil {
-		return "" // RoleNone is explained by the member's Trouble
+		return "" // RoleNone is explained by the member's problems
 	}
 	mb := v.State.Member(inc)
 	if mb == nil {

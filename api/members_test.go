@@ -120,17 +120,6 @@ func TestRemovedNodeReportsRemoval(t *testing.T) {
 	}
 }
 
-// TestAlterSystemWarning: what ALTER SYSTEM has set on some nodes only is named, and what all have is not.
-func TestAlterSystemWarning(t *testing.T) {
-	v := onStandby()
-	v.Peers[0].Status.Altered = []string{"jit=1", "work_mem=2", "wal_buffers=3"}
-	v.Peers[1].Status.Altered = []string{"jit=1", "work_mem=2", "wal_buffers=4"}
-	v.Local.Altered = []string{"jit=1", "work_mem=2", "wal_buffers=3", "timezone=5"}
-	if got := Status(v).Members[0].Advice; len(got) != 1 || !strings.Contains(got[0], "may have a different timezone, wal_buffers. ") {
-		t.Error(got)
-	}
-}
-
 // Each node's version is shown, also of an absent one, and which nodes hold up a rolling update.
 func TestMemberVersions(t *testing.T) {
 	v := change(onPrimary(), func(v *view.View) {
@@ -176,7 +165,7 @@ func TestMembersSayWhatIsWrong(t *testing.T) {
 	}
 	if m := Status(change(onPrimary(), func(v *view.View) {
 		v.Local.Kept = []cluster.RetainedWAL{{Inc: pg2, Gone: true}}
-		v.Peers[0].Status = &cluster.Status{Task: string(cluster.TaskClone), Trouble: "the last copy failed"}
+		v.Peers[0].Status = &cluster.Status{Task: string(cluster.TaskClone), Problems: failure("the last copy failed")}
 	})).Members[1]; m.State != "cloning" || m.WALKept != nil {
 		t.Errorf("no WAL is kept for a node that is being cloned again, and none is missing: %+v", m)
 	}

@@ -229,7 +229,7 @@ func nodeGauges() []metric {
 		},
 		{
 			"pgquorum_trouble", nil, "1 while this node needs an operator; `pgquorum status` shows why.",
-			boolSeries(func(v *view.View) bool { return v.Local.Trouble != "" }), kindGauge,
+			boolSeries(func(v *view.View) bool { return v.Local.Problems.Serious() }), kindGauge,
 		},
 		{
 			"pgquorum_problem",

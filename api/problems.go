@@ -40,18 +40,18 @@ func reportedProblems(v *view.View) (all cluster.Problems) {
 			add(p.Name, p.Inc)
 		}
 	}
+	for _, f := range v.Followers {
+		if f.Failure != "" {
+			p := cluster.NewProblem(cluster.ProblemFollowFailing, cluster.SeverityError, f.Failure, "")
+			p.Node = f.Name
+			all = append(all, p)
+		}
+	}
 	return all
 }
 
 func nodeProblems(s *cluster.Status, now time.Time) cluster.Problems {
 	l := slices.Clone(s.Problems)
-	if len(l) == 0 { // it may be an older node, which reports only one text, Trouble
-		code := cluster.ProblemUnclassified
-		if s.Archive != nil && s.Archive.Trouble == s.Trouble {
-			code = cluster.ProblemBackupFailing
-		}
-		l.Add(code, cluster.SeverityError, s.Trouble, "")
-	}
 	if s.Disk.Short != "" {
 		l.Add("disk_short", cluster.SeverityError, "disk space is short: "+s.Disk.Short, "")
 	}
@@ -89,7 +89,8 @@ func backupProblems(primary *cluster.Status, now time.Time) (l cluster.Problems)
 	if a == nil {
 		return nil
 	}
-	if age := time.Duration(a.AgeS) * time.Second; age >= maxWALAge || (a.Trouble != "" && age >= time.Minute) {
+	failing := primary.Problems.OfBackups().Serious()
+	if age := time.Duration(a.AgeS) * time.Second; age >= maxWALAge || (failing && age >= time.Minute) {
 		l.Add(cluster.ProblemBackupBehind, cluster.SeverityError, "WAL is not being archived", remedy)
 	}
 	// A trial is a restore test.
@@ -100,8 +101,8 @@ func backupProblems(primary *cluster.Status, now time.Time) (l cluster.Problems)
 		})
 	}
 	switch limit := baseAgeLimit(a); {
-	case a.Last == nil && a.Checked == 0 && a.Trouble == "" && a.Key != "":
-		// A new primary is still reading the bucket. One of 0.2.0, which reports no Key, never sets Checked.
+	case a.Last == nil && a.Checked == 0 && !failing:
+		// A new primary is still reading the bucket.
 	case a.Last == nil:
 		l.Add(cluster.ProblemBackupNone, cluster.SeverityWarning, "no base backup is known yet", remedy)
 	case now.Sub(time.Unix(a.Last.At, 0)) > limit:

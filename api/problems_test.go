@@ -23,12 +23,12 @@ func TestProblems(t *testing.T) {
 	v.State.Paused = true
 	slot := cluster.Problem{Code: "slot", Severity: cluster.SeverityError, Summary: "a slot", Detail: "hunter2", Remedy: "drop it"}
 	v.Local.Problems = cluster.Problems{slot, slot}
-	v.Peers[0].Status.Trouble = "an older node: FATAL: hunter3"
+	v.Peers[0].Status.Problems = failure("a clone: FATAL: hunter3")
 	var got []string
 	for _, p := range Status(v).Problems {
 		got = append(got, fmt.Sprintf("%s/%s/%s", p.Node, p.Code, p.Detail))
 	}
-	if want := []string{"/paused/", "pg1/slot/hunter2", "pg1/slot/hunter2", "pg2/unclassified/FATAL: hunter3"}; !slices.Equal(got, want) {
+	if want := []string{"/paused/", "pg1/slot/hunter2", "pg1/slot/hunter2", "pg2/task_failed/FATAL: hunter3"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	h := NewHTTP(Options{Node: &fakeNode{view: v}})
@@ -64,7 +64,7 @@ func TestProblemsOverHalfALink(t *testing.T) {
 // TestEveryTextIsRedacted: whoever adds a text to the status either redacts it, or lists it here as one that never
 // holds an error.
 func TestEveryTextIsRedacted(t *testing.T) {
-	harmless := strings.Fields(`ArchivedLSN At Before By Caveat Checked Cluster ClusterName Code Command DiskLeft Doing Down Encrypted EncryptedSince Ended For From Held Host Incarnation Lacking LSN Last Leader Leads Mode Name Node
+	harmless := strings.Fields(`ArchivedLSN At Before By Cause Caveat Checked Cluster ClusterName Code Command DiskLeft Doing Down Encrypted EncryptedSince Ended For From Held Host Incarnation Lacking LSN Last Leader Leads Mode Name Node
 		PendingRestart Phase Planned Primary Redundancy Remedy Repaired Restorable Risks Role Rule Served Set Severity Since Source State Summary To Tried Turns Update Version WayOut What Witnesses`)
 	var fill func(v reflect.Value, field string)
 	fill = func(v reflect.Value, field string) {
@@ -103,15 +103,15 @@ func TestBaseBackupAge(t *testing.T) {
 
 func TestNoBaseBackupNeedsEvidence(t *testing.T) {
 	for name, c := range map[string]struct {
-		archive cluster.Archive
-		want    int
+		archive  cluster.Archive
+		problems cluster.Problems
+		want     int
 	}{
-		"not read yet":  {cluster.Archive{Key: "none"}, 0},
-		"read by 0.2.0": {cluster.Archive{}, 1},
-		"read":          {cluster.Archive{Key: "none", Checked: 1}, 1},
-		"unreadable":    {cluster.Archive{Key: "none", Trouble: "access denied"}, 1},
+		"not read yet": {problems: failure("of another job")},
+		"read":         {archive: cluster.Archive{Checked: 1}, want: 1},
+		"unreadable":   {problems: cluster.Problems{{Code: "backup_inaccessible", Severity: cluster.SeverityError}}, want: 1},
 	} {
-		if got := backupProblems(&cluster.Status{Archive: &c.archive}, time.Now()).With(cluster.ProblemBackupNone); len(got) != c.want {
+		if got := backupProblems(&cluster.Status{Archive: &c.archive, Problems: c.problems}, time.Now()).With(cluster.ProblemBackupNone); len(got) != c.want {
 			t.Errorf("a bucket that is %s: %v", name, got)
 		}
 	}

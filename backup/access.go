@@ -162,7 +162,7 @@ func describeFallback(bases []BaseBackup, standbys []StandbyInfo, failedAt map[c
 		_, blamed := failedAt[s.ID]
 		next := slices.IndexFunc(bases, func(b BaseBackup) bool { return b.Began.UnixMilli() > s.Made })
 		replacedByNewest := next >= 0 && next == len(bases)-1
-		if blamed && replacedByNewest && s.Failed != "" && !strings.Contains(s.Failed, errDamaged.Error()) {
+		if blamed && replacedByNewest && s.Failed != "" && !s.FoundDamage {
 			failures = append(failures, s.Failed)
 		}
 	}

@@ -90,7 +90,7 @@ func TestStandbyLacksOldKey(t *testing.T) {
 		old, key := newAgeKey(), newAgeKey()
 		l := newAuditLab(t, old, old)
 		l.start(0, key+","+old)
-		if l.run(3 * time.Minute); l.nodes[1].report().Failed == "" || l.nodes[1].report().Trouble != "" {
+		if l.run(3 * time.Minute); l.nodes[1].report().Failed == "" || l.nodes[1].report().AllProblems().Trouble().String() != "" {
 			t.Errorf("halfway through the rollout: %+v", l.nodes[1].report())
 		}
 		l.within(2*standbyWait, "the primary to step in", func() bool { return l.taken == 2 && l.healthy() })
@@ -98,7 +98,9 @@ func TestStandbyLacksOldKey(t *testing.T) {
 		l.run(time.Minute)
 		l.within(0, "no problem after the rollout", l.quiet)
 		l.start(1, key)
-		l.within(time.Minute, "the problem", func() bool { return l.nodes[1].reports("backup_undecryptable") && l.nodes[1].report().Trouble != "" })
+		l.within(time.Minute, "the problem", func() bool {
+			return l.nodes[1].reports("backup_undecryptable") && l.nodes[1].report().AllProblems().Trouble().String() != ""
+		})
 	})
 }
 

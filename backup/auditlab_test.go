@@ -164,7 +164,7 @@ func (l *auditLab) status() cluster.Archive { return l.nodes[0].report() }
 
 func (l *auditLab) healthy() bool {
 	s := l.status()
-	return s.Since != 0 && s.Trouble == "" && s.Order == 0
+	return s.Since != 0 && s.AllProblems().Trouble().String() == "" && s.Order == 0
 }
 
 func (l *auditLab) reports(code cluster.ProblemCode) bool {

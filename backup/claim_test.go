@@ -66,7 +66,7 @@ func TestSnapshotWhileOriginalIsDown(t *testing.T) {
 
 	copied := siblingOf(t, original)
 	err := probeUntilDecided(t, copied, snapshot)
-	if copied.reportProgress(&shipProgress{}, nil, snapshot, err); !copied.status.Doubt || !strings.Contains(copied.status.Trouble, "--take-over") {
+	if copied.reportProgress(&shipProgress{}, nil, snapshot, err); !copied.status.Doubt || !strings.Contains(copied.status.AllProblems().Trouble().String(), "--take-over") {
 		t.Errorf("the snapshot: %v, %+v", err, copied.status)
 	}
 	snapshot.Folder = "00c0ffee"

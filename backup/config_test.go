@@ -142,12 +142,12 @@ func TestConfigIsArchived(t *testing.T) {
 		l.bucket.refuses.Store(true)
 		l.run(a, configVersions(1, 2, 3), "[1 2]")
 		l.state.End += 8
-		if s := l.run(a, configVersions(1, 2, 3, 4), "[1 2]"); !strings.Contains(s.Trouble, "the configuration is not archived") || s.Sent != l.state.End {
+		if s := l.run(a, configVersions(1, 2, 3, 4), "[1 2]"); !strings.Contains(s.AllProblems().Trouble().String(), "the configuration is not archived") || s.Sent != l.state.End {
 			t.Errorf("while only the configuration is refused: %+v", s)
 		}
 		l.bucket.refuses.Store(false)
-		if s := l.run(a, nil, "[1 2 3 4]"); s.Trouble != "" {
-			t.Errorf("after the outage: %s", s.Trouble)
+		if s := l.run(a, nil, "[1 2 3 4]"); s.AllProblems().Trouble().String() != "" {
+			t.Errorf("after the outage: %s", s.AllProblems().Trouble().String())
 		}
 		l.state.Primary = false
 		l.run(a, configVersions(1, 2, 3, 4, 5), "[1 2 3 4]")
@@ -178,7 +178,7 @@ func TestConfigHasOneWriter(t *testing.T) {
 		}
 		sent := l.run(original, configVersions(1, 2, 3), "[1 2]").Sent
 		l.state.End += 8
-		if s := l.run(original, nil, "[1 2]"); !s.Doubt || s.Sent != sent || !strings.Contains(s.Trouble, "/config/0000000002-") {
+		if s := l.run(original, nil, "[1 2]"); !s.Doubt || s.Sent != sent || !strings.Contains(s.AllProblems().Trouble().String(), "/config/0000000002-") {
 			t.Errorf("%+v", s)
 		}
 	})

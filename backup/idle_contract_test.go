@@ -54,7 +54,7 @@ func TestContractIdleDay(t *testing.T) {
 			for _, r := range requests {
 				counts[r]++
 			}
-			if last := c.nodes[0].report(); last.Trouble != "" || last.Last.At == first.Last.At || last.Tried <= first.Tried || last.Sent < c.end {
+			if last := c.nodes[0].report(); last.AllProblems().Trouble().String() != "" || last.Last.At == first.Last.At || last.Tried <= first.Tried || last.Sent < c.end {
 				t.Errorf("the day's work is not done: %+v", last)
 			}
 			if t.Logf("%d requests", len(requests)); len(requests) > 2000 {

@@ -36,7 +36,7 @@ func TestOldKeyDropped(t *testing.T) {
 		}
 		l.cashClaims(key)
 		s := l.status()
-		if s.Since <= first || len(s.AllProblems()) != 1 || !strings.Contains(s.Trouble, currentKey(l.open(old))) || l.taken != 2 {
+		if s.Since <= first || len(s.AllProblems()) != 1 || !strings.Contains(s.AllProblems().Trouble().String(), currentKey(l.open(old))) || l.taken != 2 {
 			t.Errorf("%d base backups: %+v, %v", l.taken, s, s.AllProblems())
 		}
 		c, err := ReadCatalog(t.Context(), l.open(key))

@@ -245,7 +245,7 @@ func TestAuditOfPieces(t *testing.T) {
 			if _, err := PlanRestore(t.Context(), l.open(""), RecoveryTarget{}); i < 2 && (err == nil || !strings.Contains(err.Error(), lost)) {
 				t.Errorf("without %s: %v", lost, err)
 			}
-			l.within(auditInterval, "the loss to be noticed", func() bool { return strings.Contains(l.status().Trouble, lost) })
+			l.within(auditInterval, "the loss to be noticed", func() bool { return strings.Contains(l.status().AllProblems().Trouble().String(), lost) })
 			l.within(time.Minute, "the repair", l.healthy)
 			if l.requireWhole(""); l.taken != 1 {
 				t.Errorf("%d base backups", l.taken)

@@ -40,8 +40,8 @@ func TestCopy(t *testing.T) {
 		copied := node()
 		copied.SetState(state)
 		yes, err := ask(copied, timeline, 10)
-		if copied.reportProgress(&shipProgress{started: time.Now()}, nil, state, err); yes || !strings.Contains(copied.status.Trouble, "another cluster has written here") {
-			t.Errorf("a copy on timeline %d: %t, %q", timeline, yes, copied.status.Trouble)
+		if copied.reportProgress(&shipProgress{started: time.Now()}, nil, state, err); yes || !strings.Contains(copied.status.AllProblems().Trouble().String(), "another cluster has written here") {
+			t.Errorf("a copy on timeline %d: %t, %q", timeline, yes, copied.status.AllProblems().Trouble().String())
 		}
 		if yes, _ := ask(copied, 3, 0); yes {
 			t.Error("it writes while the original is away")

@@ -34,7 +34,7 @@ func TestContractReplayNeeds(t *testing.T) {
 		a := startArchiver(t, p, b, 1, nil)
 		pgtest.Wait(t, "a restore test", 2*time.Minute, func() bool { a.ship(t); return a.lastStatus().Tried != 0 || a.lastStatus().TrialOverdue })
 		if origins := p.One("select count(*) from pg_replication_origin_status"); origins != "11" || a.lastStatus().Tried == 0 {
-			t.Fatalf("with %s replication origins: %s", origins, a.lastStatus().Trouble)
+			t.Fatalf("with %s replication origins: %s", origins, a.lastStatus().AllProblems().Trouble().String())
 		}
 
 		p.One("alter system set max_prepared_transactions = 1")

@@ -200,7 +200,7 @@ func TestContractRestore(t *testing.T) {
 			a.ship(t)
 			return a.lastStatus().Last != nil && a.lastStatus().Tried != 0
 		})
-		if x := a.lastStatus(); x.Trouble != "" || x.Doing != "" {
+		if x := a.lastStatus(); x.AllProblems().Trouble().String() != "" || x.Doing != "" {
 			t.Fatalf("%+v", x)
 		}
 		a.mu.Lock()
@@ -390,7 +390,7 @@ func restoreFromLeast(t *testing.T, l *pgtest.Lab, repo *Repository, a *labArchi
 		pgtest.Wait(t, "the backups are restorable", 2*time.Minute, func() bool {
 			a.ship(t)
 			s := a.lastStatus()
-			return s.Since > after && s.Order == 0 && s.Trouble == ""
+			return s.Since > after && s.Order == 0 && s.AllProblems().Trouble().String() == ""
 		})
 	}
 	awaitClaim(0)

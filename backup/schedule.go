@@ -5,6 +5,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -112,7 +113,7 @@ func (a *Archiver) runBaseBackups(ctx context.Context) {
 		}
 		finished = job
 		a.updateStatus(func(out *cluster.Archive, _ *problems) {
-			out.Made, out.Failed, out.Doing = job, failed, ""
+			out.Made, out.Failed, out.FoundDamage, out.Doing = job, failed, errors.Is(err, errDamaged), ""
 			a.wakeLocked()
 		})
 	}

@@ -147,8 +147,8 @@ func TestUnlistedIsTrouble(t *testing.T) {
 			t.Fatal(err)
 		}
 		c := &baseScheduler{key: state.shipperKey()}
-		if a.reportSchedule(c, a.schedule(t.Context(), c, state)); !strings.Contains(a.status.Trouble, name) || !strings.Contains(a.status.Trouble, "is damaged") {
-			t.Errorf("%s: told %q", name, a.status.Trouble)
+		if a.reportSchedule(c, a.schedule(t.Context(), c, state)); !strings.Contains(a.status.AllProblems().Trouble().String(), name) || !strings.Contains(a.status.AllProblems().Trouble().String(), "is damaged") {
+			t.Errorf("%s: told %q", name, a.status.AllProblems().Trouble().String())
 		}
 	}
 }
@@ -178,7 +178,7 @@ func TestWALGapIsReported(t *testing.T) {
 			t.Fatal(err)
 		}
 		a.reportSchedule(&c, nil)
-		return reported.Trouble
+		return reported.AllProblems().Trouble().String()
 	}
 	if got := troubleWith(1, 2*time.Hour); !strings.Contains(got, "WAL is missing") || !strings.Contains(got, lin.segmentStart(3).String()) {
 		t.Errorf("a base backup before the hole: %q", got)
@@ -198,12 +198,12 @@ func TestNoFirstBaseIsTrouble(t *testing.T) {
 		a.SetState(state)
 		a.status.Sent = 16 << 20
 		var c baseScheduler
-		if a.reportSchedule(&c, a.schedule(t.Context(), &c, state)); c.job == 0 || a.published.Trouble != "" {
-			t.Fatalf("while it is being taken: job %d, %q", c.job, a.published.Trouble)
+		if a.reportSchedule(&c, a.schedule(t.Context(), &c, state)); c.job == 0 || a.published.AllProblems().Trouble().String() != "" {
+			t.Fatalf("while it is being taken: job %d, %q", c.job, a.published.AllProblems().Trouble().String())
 		}
 		happen(a, &c)
-		if a.reportSchedule(&c, a.schedule(t.Context(), &c, state)); !strings.Contains(a.published.Trouble, "nothing can be restored") {
-			t.Errorf("it %s: %q", what, a.published.Trouble)
+		if a.reportSchedule(&c, a.schedule(t.Context(), &c, state)); !strings.Contains(a.published.AllProblems().Trouble().String(), "nothing can be restored") {
+			t.Errorf("it %s: %q", what, a.published.AllProblems().Trouble().String())
 		}
 	}
 }

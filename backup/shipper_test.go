@@ -46,16 +46,16 @@ func TestSegmentMissingEverywhere(t *testing.T) {
 			state.Standbys = append(state.Standbys, StandbyInfo{Oldest: oldest})
 		}
 		_, err := a.shipOne(t.Context(), &p.s, state)
-		if a.reportProgress(r, p.s, state, err); err != nil || a.auditWanted == c.waits || reported.Trouble != "" {
-			t.Errorf("%s: given up: %t, %q, %v", c.what, a.auditWanted, reported.Trouble, err)
+		if a.reportProgress(r, p.s, state, err); err != nil || a.auditWanted == c.waits || reported.AllProblems().Trouble().String() != "" {
+			t.Errorf("%s: given up: %t, %q, %v", c.what, a.auditWanted, reported.AllProblems().Trouble().String(), err)
 		}
 		if !c.waits {
 			continue
 		}
 		w.clock = w.clock.Add(missingTimeout / 4)
 		_, err = a.shipOne(t.Context(), &p.s, state)
-		if a.reportProgress(r, p.s, state, err); a.auditWanted || !strings.Contains(reported.Trouble, w.lineage.segmentName(3)) {
-			t.Errorf("%s, later: given up: %t, %q, %v", c.what, a.auditWanted, reported.Trouble, err)
+		if a.reportProgress(r, p.s, state, err); a.auditWanted || !strings.Contains(reported.AllProblems().Trouble().String(), w.lineage.segmentName(3)) {
+			t.Errorf("%s, later: given up: %t, %q, %v", c.what, a.auditWanted, reported.AllProblems().Trouble().String(), err)
 		}
 	}
 }

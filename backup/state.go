@@ -67,20 +67,21 @@ type ClusterState struct {
 
 // StandbyInfo describes another data node, which could take a base backup.
 type StandbyInfo struct {
-	ID       cluster.Incarnation
-	Learner  bool           // it is a read replica, for which no commit waits
-	Streams  bool           // from the primary
-	Damaged  bool           // it has a damaged page
-	Backlog  uint64         // bytes of WAL that it has not replayed
-	Archives bool           // it has PGQUORUM_BACKUP set
-	Oldest   cluster.LSN    // start of its pg_wal; zero: not known
-	Keep     time.Duration  // its retention period
-	Made     int64          // the last job that it has finished
-	Doing    string         // its current activity
-	Failed   string         // why the job Made failed
-	Volume   cluster.Volume // whether it runs on the original volume, or on a copy
-	Name     cluster.NodeName
-	Key      string // names its encryption key, or is "none"; empty: it does not say
+	ID          cluster.Incarnation
+	Learner     bool           // it is a read replica, for which no commit waits
+	Streams     bool           // from the primary
+	Damaged     bool           // it has a damaged page
+	Backlog     uint64         // bytes of WAL that it has not replayed
+	Archives    bool           // it has PGQUORUM_BACKUP set
+	Oldest      cluster.LSN    // start of its pg_wal; zero: not known
+	Keep        time.Duration  // its retention period
+	Made        int64          // the last job that it has finished
+	Doing       string         // its current activity
+	Failed      string         // why the job Made failed
+	FoundDamage bool           // that was for damaged pages
+	Volume      cluster.Volume // whether it runs on the original volume, or on a copy
+	Name        cluster.NodeName
+	Key         string // names its encryption key, or is "none"; empty: it does not say
 
 	KeepMonthly int           // how many monthly base backups it is set to keep
 	KeepEarlier time.Duration // for how long it is set to keep the cluster's earlier repositories; zero: for good

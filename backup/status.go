@@ -149,7 +149,7 @@ func (a *Archiver) publishLocked() {
 
 // nodeStatus returns the fields that every node reports about its own work.
 func nodeStatus(s cluster.Archive) cluster.Archive {
-	return cluster.Archive{Oldest: s.Oldest, KeepS: s.KeepS, Made: s.Made, Failed: s.Failed, Doing: s.Doing,
+	return cluster.Archive{Oldest: s.Oldest, KeepS: s.KeepS, Made: s.Made, Failed: s.Failed, FoundDamage: s.FoundDamage, Doing: s.Doing,
 		Awaits: s.Awaits, Volume: s.Volume, Key: s.Key, Inquiry: s.Inquiry, KeepMonthly: s.KeepMonthly, KeepEarlierS: s.KeepEarlierS}
 }
 

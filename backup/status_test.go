@@ -26,16 +26,16 @@ func TestSlowArchive(t *testing.T) {
 	a.SetState(ClusterState{Primary: true})
 	a.caughtUpAt = time.Now().Add(-2 * maxLag)
 	r, s := &shipProgress{end: 1 << 30, roundAt: time.Now()}, &shipper{sent: 1 << 20}
-	if a.reportProgress(r, s, ClusterState{End: 1 << 30}, nil); !strings.Contains(reported.Trouble, errSlow.Error()) {
-		t.Errorf("far behind: %q", reported.Trouble)
+	if a.reportProgress(r, s, ClusterState{End: 1 << 30}, nil); !strings.Contains(reported.AllProblems().Trouble().String(), errSlow.Error()) {
+		t.Errorf("far behind: %q", reported.AllProblems().Trouble().String())
 	}
 	s.sent = 1 << 30
-	if a.reportProgress(r, s, ClusterState{End: 1 << 30}, nil); reported.Trouble != "" {
-		t.Errorf("not behind: %q", reported.Trouble)
+	if a.reportProgress(r, s, ClusterState{End: 1 << 30}, nil); reported.AllProblems().Trouble().String() != "" {
+		t.Errorf("not behind: %q", reported.AllProblems().Trouble().String())
 	}
 	a.Log, a.caughtUpAt, s.sent = slog.New(slog.DiscardHandler), time.Now().Add(-2*maxLagOnError), 1<<20
-	if a.reportProgress(r, s, ClusterState{End: 1 << 30}, errors.New("no such bucket")); !strings.Contains(reported.Trouble, "no such bucket") {
-		t.Errorf("a bucket that fails: %q", reported.Trouble)
+	if a.reportProgress(r, s, ClusterState{End: 1 << 30}, errors.New("no such bucket")); !strings.Contains(reported.AllProblems().Trouble().String(), "no such bucket") {
+		t.Errorf("a bucket that fails: %q", reported.AllProblems().Trouble().String())
 	}
 }
 
@@ -49,7 +49,7 @@ func TestBacklogIsMeasured(t *testing.T) {
 			l.write(labSegment)
 		}
 		keeps := func(bytes cluster.LSN) bool {
-			return strings.Contains(l.status().Trouble, "keeps "+bytesize.Format(bytes))
+			return strings.Contains(l.status().AllProblems().Trouble().String(), "keeps "+bytesize.Format(bytes))
 		}
 		l.within(2*time.Minute, "the backlog", func() bool { return keeps(4*labSegment) && !l.reports("backup_wal_dropped") })
 		l.must(os.Remove(l.walFile(first)), os.Remove(l.walFile(first+labSegment)))
@@ -121,7 +121,7 @@ func TestInheritedAgeIsTrouble(t *testing.T) {
 	a, state := newIdleArchiver(t), ClusterState{Primary: true}
 	a.SetState(ClusterState{Follows: true, Told: cluster.Archive{AgeS: 3600}})
 	a.SetState(state)
-	if a.reportProgress(&shipProgress{started: time.Now()}, nil, state, errUnreachable); !strings.Contains(a.published.Trouble, "1h0m0s behind") {
+	if a.reportProgress(&shipProgress{started: time.Now()}, nil, state, errUnreachable); !strings.Contains(a.published.AllProblems().Trouble().String(), "1h0m0s behind") {
 		t.Errorf("told: %+v", a.published)
 	}
 }

@@ -143,10 +143,10 @@ func TestContractLongestChain(t *testing.T) {
 			if week(false); time.Since(time.Unix(c.status.Tried, 0)) > 2*baseInterval {
 				t.Fatalf("no test has passed: %+v", c.status)
 			}
-			if segment := week(true); c.status.Since != 0 || !strings.Contains(c.status.Trouble, segment) {
+			if segment := week(true); c.status.Since != 0 || !strings.Contains(c.status.AllProblems().Trouble().String(), segment) {
 				t.Fatalf("with %s damaged: %+v", segment, c.status)
 			}
-			if c.day("id = 1"); c.status.Trouble != "" || c.listed.From.Day() != 10 || c.status.Since != c.listed.From.Unix() {
+			if c.day("id = 1"); c.status.AllProblems().Trouble().String() != "" || c.listed.From.Day() != 10 || c.status.Since != c.listed.From.Unix() {
 				t.Errorf("a day later: from %s: %+v", c.listed.From, c.status)
 			}
 			found, err := Search{Bucket: c.bucket, Spool: t.TempDir()}.Find(t.Context(), RecoveryTarget{Month: "2000-01"})

@@ -80,7 +80,7 @@ func (w *backupWait) observe(d status.Doc, now time.Time) (text string, complete
 	case b == nil:
 		obstacle = "no primary serves"
 	case b.Requests == nil && w.request == 0:
-		return "", false, errors.New("the primary does not report on this backup: it runs an older version, or has just changed. pgquorum backups lists the complete ones")
+		return "", false, errors.New("the primary does not report on this backup: it has just changed or restarted. pgquorum backups lists the complete ones")
 	case b.Requests == nil || b.Requests.Asked < w.request:
 		return "", false, errors.New("the primary has restarted before the backup was complete: run the command again")
 	default:

@@ -54,6 +54,9 @@ func node(t *testing.T, h http.HandlerFunc) map[string]string {
 }
 
 func answer(code int, doc any) http.HandlerFunc {
+	if d, ok := doc.(status.Doc); ok {
+		doc = withProblems(d)
+	}
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(code)
 		_ = json.NewEncoder(w).Encode(doc)
@@ -226,7 +229,7 @@ func TestStatusTable(t *testing.T) {
 	maps.Copy(all, withGateways(all["healthy"]))
 	for name, d := range all {
 		t.Run(name, func(t *testing.T) {
-			got := renderStatus(d, slices.Contains([]string{"verbose", "widest", "async", "degraded", "updating"}, name))
+			got := renderStatus(withProblems(d), slices.Contains([]string{"verbose", "widest", "async", "degraded", "updating"}, name))
 			for line := range strings.SplitSeq(got, "\n") {
 				if n := utf8.RuneCountInString(line); n > widthMax {
 					t.Errorf("%d columns: %s", n, line)
@@ -250,12 +253,12 @@ func TestStatusExitCodes(t *testing.T) {
 	for name, want := range map[string]int{"healthy": exitOK, "degraded": exitOK, "electing": exitNoPrimary, "paused": exitNoPrimary, "forming": exitNoPrimary} {
 		env := node(t, answer(http.StatusOK, docs()[name]))
 		c, out := call(env)
-		if code := Status(t.Context(), c); code != want || out.String() != renderStatus(docs()[name], false) {
+		if code := Status(t.Context(), c); code != want || out.String() != renderStatus(withProblems(docs()[name]), false) {
 			t.Errorf("%s: code %d, want %d:\n%s", name, code, want, out)
 		}
 		c, out = call(env, "--json")
 		var d status.Doc
-		if code := Status(t.Context(), c); code != want || json.Unmarshal(out.Bytes(), &d) != nil || renderStatus(d, false) != renderStatus(docs()[name], false) {
+		if code := Status(t.Context(), c); code != want || json.Unmarshal(out.Bytes(), &d) != nil || renderStatus(d, false) != renderStatus(withProblems(docs()[name]), false) {
 			t.Errorf("%s --json: code %d, want %d:\n%s", name, code, want, out)
 		}
 	}
@@ -385,4 +388,27 @@ func TestNothingControlsTheTerminal(t *testing.T) {
 	if err := json.Unmarshal(printable(b), &out); err != nil || out != "a?[2J?b?1mc?d\te\\u001b\n" {
 		t.Errorf("%q, %v", out, err)
 	}
+}
+
+// withProblems completes a fixture as a node would. The fixture has the text of a node's problem in its Trouble.
+func withProblems(d status.Doc) status.Doc {
+	if d.Problems != nil {
+		return d
+	}
+	var reported cluster.Problems
+	add := func(node string, code cluster.ProblemCode, text string) {
+		if p := cluster.NewProblem(code, cluster.SeverityError, text, ""); text != "" {
+			p.Node = cluster.NodeName(node)
+			reported = append(reported, p)
+		}
+	}
+	for _, m := range d.Members {
+		add(m.Name, cluster.ProblemTaskFailed, m.Trouble)
+	}
+	for _, f := range d.Followers {
+		add(f.Name, cluster.ProblemFollowFailing, f.Trouble)
+	}
+	d.Members, d.Followers = slices.Clone(d.Members), slices.Clone(d.Followers)
+	d.SetProblems(reported)
+	return d
 }

@@ -33,7 +33,7 @@ func (c Call) awaitDemotion(ctx context.Context, before status.Doc) (string, err
 			continue
 		}
 		m := memberNamed(d, name)
-		switch text, streams, err := w.observe(m, time.Now()); {
+		switch text, streams, err := w.observe(m, cloneTrouble(d, name), time.Now()); {
 		case err != nil:
 			return "", fmt.Errorf("demote: it is final, but %s does not stream: %w. See pgquorum status", name, err)
 		case streams:

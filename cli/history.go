@@ -135,20 +135,21 @@ func outageStartUnknown(h status.Change) bool {
 	return h.Before != "" && h.Down == "" && h.Served != ""
 }
 
+// lossByCause has what a change that may lack commits has lost, where its cause tells.
+var lossByCause = map[cluster.Cause]string{
+	cluster.CauseRecovery:    "possibly commits that only the lost nodes had. They may still be on those nodes' old volumes",
+	cluster.CauseUndo:        "what was written after the upgrade",
+	cluster.CauseRestore:     "what was written after the target of the restore",
+	cluster.CauseUndoRestore: "what was written after the restore",
+}
+
 // describeLoss describes which acknowledged commits a change may have lost (PROTOCOL 5.9.d), or returns "" if that is
 // unknown.
 func describeLoss(h status.Change) string {
 	switch {
-	case h.MayLack && h.Why == cluster.CauseRecovery.Describe(""):
-		return "possibly commits that only the lost nodes had. They may still be on those nodes' old volumes"
-	case h.MayLack && h.Why == cluster.CauseUndo.Describe(""):
-		return "what was written after the upgrade"
-	case h.MayLack && h.Why == cluster.CauseRestore.Describe(""):
-		return "what was written after the target of the restore"
-	case h.MayLack && h.Why == cluster.CauseUndoRestore.Describe(""):
-		return "what was written after the restore"
 	case h.MayLack:
-		return "possibly the last commits, because PGQUORUM_DURABILITY was async, an operator passed --may-lose-commits, or no node had all of its WAL: see pgquorum discarded"
+		return cmp.Or(lossByCause[cluster.Cause(h.Cause)],
+			"possibly the last commits, because PGQUORUM_DURABILITY was async, an operator passed --may-lose-commits, or no node had all of its WAL: see pgquorum discarded")
 	case h.Before == "" || h.Why == "":
 		return ""
 	}
@@ -182,7 +183,7 @@ func outageSteps(d status.Doc, h status.Change) (steps []status.Timing) {
 		at, errAt := time.Parse(time.RFC3339, e.At)
 		if e.What == "begin_election" && len(steps) == 0 && !retried && errDown == nil && errAt == nil && !at.Before(down) {
 			name := "detection"
-			if strings.HasPrefix(e.Detail, string(cluster.CauseSwitchover)) {
+			if h.Cause == string(cluster.CauseSwitchover) {
 				name = "stopping the old primary"
 			}
 			steps = append(steps, status.Timing{Name: name, MS: at.Sub(down).Milliseconds()})

@@ -90,7 +90,7 @@ func TestExplainInvalidArgument(t *testing.T) {
 // TestExplainCurrentOutage: without a primary, the current outage comes first, and a promotion in progress is shown as
 // such.
 func TestExplainCurrentOutage(t *testing.T) {
-	change := status.Change{Epoch: 4, Primary: "pg2", Before: "pg1", Why: cluster.CauseRecovery.Describe(""), Down: "2026-12-23T03:05:11.000Z", MayLack: true}
+	change := status.Change{Epoch: 4, Primary: "pg2", Before: "pg1", Why: "in any words", Cause: string(cluster.CauseRecovery), Down: "2026-12-23T03:05:11.000Z", MayLack: true}
 	doc := status.Doc{Epoch: 4, Phase: "promoting", Lacking: "2 of 3 nodes are needed; start pg1 or pg3", Changes: []status.Change{change}}
 	asked, out := call(node(t, answer(http.StatusOK, doc)))
 	if code := Explain(t.Context(), asked); code != exitOK || out.String() != `now       there is no primary: 2 of 3 nodes are needed; start pg1 or pg3
@@ -99,7 +99,7 @@ The last change of the primary:
 
 primary   pg2, in epoch 4
 before    pg1
-why       an operator recovered the cluster
+why       in any words
 outage    since 2026-12-23 03:05:11 (UTC): pg2 is being promoted
 lost      possibly commits that only the lost nodes had. They may still be on
           those nodes' old volumes

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -139,31 +138,20 @@ func switchoverPhase(d status.Doc) string {
 
 // upgradePhase describes how far a major upgrade is, or returns "".
 func upgradePhase(d status.Doc) string {
-	phase, underWay := strings.CutPrefix(d.Upgrade, "under way: ")
-	if !underWay {
+	phase := d.Progress
+	if phase == "" {
 		return switchoverPhase(d)
 	}
 	for _, m := range d.Members {
-		if note := taskNote(m); note != "" {
-			phase += "; " + m.Name + ": " + note
+		if m.TaskNote != "" {
+			phase += "; " + m.Name + ": " + m.TaskNote
 		}
 	}
 	return phase
 }
 
 // restorePhase describes how far a restore is, or returns "".
-func restorePhase(d status.Doc) string {
-	if phase, underWay := strings.CutPrefix(d.Restore, "under way: "); underWay {
-		return phase
-	}
-	return switchoverPhase(d)
-}
-
-// taskNote returns the progress of a node's task, or "".
-func taskNote(m status.Member) string {
-	_, note, _ := strings.Cut(m.Task, ": ")
-	return note
-}
+func restorePhase(d status.Doc) string { return cmp.Or(d.Progress, switchoverPhase(d)) }
 
 // memberNamed returns the node of a name. Of a replaced volume and its successor, it is the one that runs.
 func memberNamed(d status.Doc, name string) status.Member {
@@ -204,11 +192,11 @@ func restartPhase(d status.Doc) string {
 	}
 	if turns := d.Restart.Turns; len(turns) > 0 {
 		if m := memberNamed(d, turns[len(turns)-1]); m.State != status.StateServing && m.State != status.StateStreaming {
-			return m.Name + ": " + cmp.Or(m.Trouble, m.State)
+			return m.Name + ": " + cmp.Or(d.ProblemsOn(m.Name).Trouble().String(), m.State)
 		}
 	}
-	if why, waits := strings.CutPrefix(d.Decision, cluster.RestartWaits); waits {
-		return "waiting: " + why
+	if d.Rule == string(cluster.RuleRestartWaits) {
+		return d.Decision
 	}
 	return ""
 }

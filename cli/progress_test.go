@@ -37,19 +37,19 @@ func TestProgress(t *testing.T) {
 			func(d *status.Doc) { d.Restart = &status.Restart{Turns: []string{"earlier"}} },
 			func(d *status.Doc) { d.Restart, d.Members[1].State = turns("pg2"), status.StateStarting },
 			func(d *status.Doc) {
-				d.Restart, d.Decision = turns("pg2"), "the rolling restart waits: no primary is serving"
+				d.Restart, d.Rule, d.Decision = turns("pg2"), "M420", "the rolling restart waits: no primary is serving"
 			},
 			func(d *status.Doc) { d.Restart, d.Switchover = turns("pg2", "pg3", "pg1"), "stopping Postgres" },
-		}, "pg2: its turn to restart Postgres\npg2: starting\nwaiting: no primary is serving\npg3: its turn to restart Postgres\n" +
+		}, "pg2: its turn to restart Postgres\npg2: starting\nthe rolling restart waits: no primary is serving\npg3: its turn to restart Postgres\n" +
 			"pg1: its turn to restart Postgres\npg1: stopping Postgres\n", "answer\n"},
 		{"upgrade", "", []change{
-			func(d *status.Doc) { d.Upgrade, d.Members[1].Task = "under way: a dry run", "rehearse: 281 of 321 MB" },
+			func(d *status.Doc) { d.Progress, d.Members[1].TaskNote = "a dry run", "281 of 321 MB" },
 		}, "If an upgrade can begin, a dry run on a copy comes first. `pgquorum status` shows the progress.\na dry run; pg2: 281 of 321 MB\n", "answer\n"},
 		{"reinit", "pg3", []change{
 			func(*status.Doc) {}, // before the request
 			func(*status.Doc) {}, // with its old data
 			func(d *status.Doc) {
-				d.Members[2].State, d.Members[2].Task = status.StateCloning, "clone: 281 of 321 MB, 45 MB/s, 1 s left"
+				d.Members[2].State, d.Members[2].TaskNote = status.StateCloning, "281 of 321 MB, 45 MB/s, 1 s left"
 			},
 		}, "answer\npg3: about to stop\npg3: cloning: 281 of 321 MB, 45 MB/s, 1 s left\n", "pg3 was cloned again, and streams\n"},
 	} {
@@ -68,10 +68,14 @@ func TestProgress(t *testing.T) {
 				mu.Lock()
 				defer mu.Unlock()
 				d := docs()["healthy"]
+				d.Members[2].DataCopy = 1
 				if polls < len(x.statuses) {
 					x.statuses[polls](&d)
 				} else if polls == len(x.statuses) {
 					close(printed)
+				}
+				if polls >= len(x.statuses) { // the clone has finished
+					d.Members[2].DataCopy = 2
 				}
 				polls++
 				answer(http.StatusOK, d)(w, r)
@@ -104,30 +108,31 @@ func TestAmountsDoNotFlood(t *testing.T) {
 
 // TestCloneWait: reinit fails if nothing moves for reinitGrace, and waits for a clone of any length.
 func TestCloneWait(t *testing.T) {
+	trouble := cluster.Problem{Summary: "no space"}
 	for want, m := range map[string]status.Member{
-		"":                                  {State: status.StateCloning, Trouble: "of the old data"},
-		"no space":                          {State: status.StateDown, Trouble: "no space"},
+		"":                                  {State: status.StateCloning},
+		"no space":                          {State: status.StateDown},
 		"it is not reachable":               {State: status.StateUnreachable},
 		"it streams, but no clone was seen": {State: status.StateStreaming},
 	} {
 		var w cloneWait
 		begun := time.Unix(1e9, 0)
-		if _, streams, err := w.observe(m, begun); streams || err != nil {
+		if _, streams, err := w.observe(m, trouble, begun); streams || err != nil {
 			t.Errorf("%s: it ends at once: %v", m.State, err)
 		}
-		if _, streams, err := w.observe(m, begun.Add(reinitGrace)); streams || (err == nil) != (want == "") || err != nil && err.Error() != want {
+		if _, streams, err := w.observe(m, trouble, begun.Add(reinitGrace)); streams || (err == nil) != (want == "") || err != nil && err.Error() != want {
 			t.Errorf("%s: %v, want %q", m.State, err, want)
 		}
 	}
 }
 
 func TestReinitDoesNotAdviseItself(t *testing.T) {
-	m := status.Member{State: status.StateDown, Trouble: "no space"}
-	if text, _, _ := new(cloneWait).observe(m, time.Now()); text != m.Trouble {
+	m, trouble := status.Member{State: status.StateDown}, cluster.Problem{Summary: "no space"}
+	if text, _, _ := new(cloneWait).observe(m, trouble, time.Now()); text != trouble.Summary {
 		t.Errorf("an obstacle shows as %q", text)
 	}
-	m.Trouble, m.Scrub = "run pgquorum reinit", &status.Scrub{Damage: []string{"block 0"}}
-	if text, _, _ := new(cloneWait).observe(m, time.Now()); text != m.State {
+	trouble.Summary, m.Scrub = "run pgquorum reinit", &status.Scrub{Damage: []string{"block 0"}}
+	if text, _, _ := new(cloneWait).observe(m, trouble, time.Now()); text != m.State {
 		t.Errorf("damage shows as %q", text)
 	}
 }
@@ -136,7 +141,7 @@ func TestReinitIgnoresUnrelatedProblems(t *testing.T) {
 	for code, want := range map[cluster.ProblemCode]string{cluster.ProblemClock: "", "backup_inaccessible": "", "task_failed": "why"} {
 		d := status.Doc{Members: []status.Member{{Name: "pg2"}}}
 		d.SetProblems(cluster.Problems{{Code: code, Severity: cluster.SeverityError, Node: "pg2", Summary: "why"}})
-		if got := cloningMember(d, "pg2").Trouble; got != want {
+		if got := cloneTrouble(d, "pg2").Summary; got != want {
 			t.Errorf("%s: the obstacle is %q", code, got)
 		}
 	}
@@ -157,9 +162,9 @@ func TestReinitNeedsEvidence(t *testing.T) {
 	} {
 		w, now := cloneWait{dataCopy: c.before}, time.Unix(1e9, 0)
 		last := status.Member{State: status.StateStreaming, DataCopy: c.streaming}
-		_, _, _ = w.observe(status.Member{State: status.StateStarting, DataCopy: c.starting}, now)
-		_, done, _ := w.observe(last, now)
-		if _, _, err := w.observe(last, now.Add(reinitGrace)); done != c.cloned || (err == nil) != c.cloned {
+		_, _, _ = w.observe(status.Member{State: status.StateStarting, DataCopy: c.starting}, cluster.Problem{}, now)
+		_, done, _ := w.observe(last, cluster.Problem{}, now)
+		if _, _, err := w.observe(last, cluster.Problem{}, now.Add(reinitGrace)); done != c.cloned || (err == nil) != c.cloned {
 			t.Errorf("%s: done: %t, %v", name, done, err)
 		}
 	}

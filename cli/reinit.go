@@ -18,8 +18,7 @@ import (
 
 // `pgquorum reinit` has a standby clone its data again, and polls the status until it streams. That it streams proves
 // nothing by itself: it does so with its old data before it stops, and again after a clone that failed. So the wait
-// also needs Member.DataCopy to rise, which counts the node's finished clones. A node of release 0.2.0 has no such
-// counter, and there it suffices that the node was seen to stop. A member's Trouble is its first serious problem.
+// also needs Member.DataCopy to rise, which counts the node's finished clones.
 
 // reinitGrace is how long a clone may be held up before the wait for it fails. The node keeps trying.
 const reinitGrace = 30 * time.Second
@@ -34,7 +33,7 @@ func (c Call) awaitClone(ctx context.Context, before status.Doc, name string) er
 		if err != nil {
 			return fmt.Errorf("reinit: its outcome is not known (run pgquorum status on another node): %w", err)
 		}
-		text, streams, err := w.observe(cloningMember(d, name), time.Now())
+		text, streams, err := w.observe(memberNamed(d, name), cloneTrouble(d, name), time.Now())
 		switch {
 		case err != nil:
 			return fmt.Errorf("reinit: %s: %w. See pgquorum status", name, err)
@@ -46,46 +45,44 @@ func (c Call) awaitClone(ctx context.Context, before status.Doc, name string) er
 	return fmt.Errorf("reinit: %s does not stream yet; the clone continues: see pgquorum status", name)
 }
 
-// cloningMember returns a member whose Trouble leaves out its backups and its clock, which hold up no clone.
-func cloningMember(d status.Doc, name string) status.Member {
-	m := memberNamed(d, name)
-	m.Trouble = slices.DeleteFunc(d.AllProblems().On(cluster.NodeName(name)), func(p cluster.Problem) bool {
-		return p.Code == cluster.ProblemClock || strings.HasPrefix(string(p.Code), "backup_")
-	}).Trouble().String()
-	return m
+// cloneTrouble returns a node's first serious problem, except those of its backups and its clock, which hold up no clone.
+func cloneTrouble(d status.Doc, name string) cluster.Problem {
+	return slices.DeleteFunc(d.ProblemsOn(name), func(p cluster.Problem) bool {
+		return p.Code == cluster.ProblemClock || p.Code.OfBackups()
+	}).Trouble()
 }
 
 // cloneWait is the state of reinit between polls.
 type cloneWait struct {
 	begun        bool      // until then, the node may stream with its old data
-	dataCopy     int       // the last that the node has reported; zero: none, as from release 0.2.0
+	dataCopy     int       // the last that the node has reported; zero: none yet
 	cloned       bool      // that number has risen
 	blockedSince time.Time // since when every poll has found an obstacle; zero: the last found none
 }
 
 // observe processes the node's status from after the request. text is the progress.
-func (w *cloneWait) observe(m status.Member, now time.Time) (text string, streams bool, err error) {
+func (w *cloneWait) observe(m status.Member, trouble cluster.Problem, now time.Time) (text string, streams bool, err error) {
 	var obstacle string
 	w.cloned = w.cloned || (w.dataCopy != 0 && m.DataCopy > w.dataCopy)
 	w.dataCopy = cmp.Or(m.DataCopy, w.dataCopy)
 	text = m.State
 	switch {
-	case m.State == status.StateStreaming && (w.cloned || (w.begun && w.dataCopy == 0)):
+	case m.State == status.StateStreaming && w.cloned:
 		return "", true, nil
 	case m.State == status.StateStreaming && w.begun:
 		text = "it streams, but has reported no finished clone"
-		obstacle = cmp.Or(m.Trouble, text+". An election or its restart cancels the request: run the command again")
+		obstacle = cmp.Or(trouble.String(), text+". An election or its restart cancels the request: run the command again")
 	case m.State == status.StateStreaming:
 		text, obstacle = "about to stop", "it streams, but no clone was seen"
 	case m.State == status.StateUnreachable:
 		obstacle = strings.TrimSuffix("it is not reachable: "+m.WhyNot, ": ")
 	case m.State == status.StateCloning, m.State == status.StateStarting:
-		w.begun, text = true, strings.TrimSuffix(text+": "+taskNote(m), ": ")
+		w.begun, text = true, strings.TrimSuffix(text+": "+m.TaskNote, ": ")
 	default:
-		w.begun, obstacle = w.begun || m.State != status.StateCatchingUp, m.Trouble
+		w.begun, obstacle = w.begun || m.State != status.StateCatchingUp, trouble.String()
 		// Damage lists the node's corrupt pages.
 		if len(scrubOf(m).Damage) == 0 { // the remedy for damage is this very command
-			text = cmp.Or(m.Trouble, text)
+			text = cmp.Or(trouble.String(), text)
 		}
 	}
 	if obstacle == "" {

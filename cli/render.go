@@ -309,7 +309,7 @@ func memberCells(m status.Member) map[string]string {
 
 // stateWord is a member's state for people.
 func stateWord(d status.Doc, m status.Member) string {
-	for _, p := range d.AllProblems().With("postgres_suspended") {
+	for _, p := range d.Problems.With("postgres_suspended") {
 		if string(p.Node) == m.Name && m.State == status.StateServing {
 			return "suspended"
 		}

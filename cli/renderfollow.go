@@ -34,7 +34,7 @@ func followerNotes(d status.Doc) string {
 	var notes strings.Builder
 	notes.WriteString(renderConfigNotes(status.Doc{Members: nodesOf(d)}))
 	for _, f := range d.Followers {
-		if f.Trouble == "" && f.Task != "" {
+		if !d.FollowFailure(f.Name).Serious() && f.Task != "" {
 			notes.WriteString(wrap(f.Name+": ", f.Task))
 		}
 	}
@@ -47,8 +47,8 @@ func nodesOf(d status.Doc) (all []status.Member) {
 		return d.Members
 	}
 	for _, f := range d.Followers {
-		m := status.Member{Name: f.Name, State: f.State, Linked: f.State != status.StateUnreachable, Task: f.State + ": " + f.Task, Trouble: f.Trouble, Config: f.Config, DataCopy: f.DataCopy}
-		if f.Trouble != "" { // after a failed clone, it streams with its old data
+		m := status.Member{Name: f.Name, State: f.State, Linked: f.State != status.StateUnreachable, Task: f.State + ": " + f.Task, TaskNote: f.Task, Config: f.Config, DataCopy: f.DataCopy}
+		if d.FollowFailure(f.Name).Serious() { // after a failed clone, it streams with its old data
 			m.State = status.StateWaiting
 		}
 		all = append(all, m)

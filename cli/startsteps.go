@@ -11,7 +11,7 @@ import (
 )
 
 // The progress that `pgquorum status --wait` prints while a cluster starts. The obstacle is the exact reason why the
-// wait goes on. In the status, Trouble is a node's first serious problem, Forming what a bootstrap waits for, Lacking
+// wait goes on. In the status, Forming is what a bootstrap waits for, Lacking
 // the nodes that are missing for a quorum, and WayOut what an operator has to do.
 
 // stepPatience is how long a step of a start may last before its exact obstacle is shown.
@@ -37,7 +37,7 @@ func (s *startSteps) describe(d status.Doc, obstacle string, now time.Time) stri
 
 // stepOfStart returns "" if the status is not that of a good start, or if the obstacle reads as progress already.
 func stepOfStart(d status.Doc) string {
-	troubled := slices.ContainsFunc(d.Members, func(m status.Member) bool { return m.Trouble != "" || m.LinkRefused })
+	troubled := d.Troubled() || slices.ContainsFunc(d.Members, func(m status.Member) bool { return m.LinkRefused })
 	if troubled || d.Cluster == "" || d.Forming != "" || d.WayOut != "" {
 		return ""
 	}
@@ -55,7 +55,7 @@ func stepOfStart(d status.Doc) string {
 		return "the primary is starting"
 	case copying >= 0:
 		m := d.Members[copying]
-		return strings.TrimSuffix(m.Name+": "+m.State+": "+taskNote(m), ": ")
+		return strings.TrimSuffix(m.Name+": "+m.State+": "+m.TaskNote, ": ")
 	case absent != nil:
 		return "no word yet from " + strings.Join(absent, ", ")
 	case d.Primary == "" || len(d.Members) == 1:

@@ -93,7 +93,7 @@ func (c Call) obstacleToRedundancy(d status.Doc) string {
 	for _, m := range d.Members {
 		needed := m.Name == d.Node || (!d.Redundant && (m.Role != status.RoleLearner || m.Joining))
 		if needed && !slices.Contains([]string{status.StateServing, status.StateStreaming, status.StateVoting}, m.State) {
-			return strings.TrimSuffix(m.Name+": "+stateWord(d, m)+": "+plainWords.Replace(cmp.Or(m.Trouble, taskNote(m))), ": ")
+			return strings.TrimSuffix(m.Name+": "+stateWord(d, m)+": "+plainWords.Replace(cmp.Or(d.ProblemsOn(m.Name).Trouble().String(), m.TaskNote)), ": ")
 		}
 	}
 	single := verdict.SingleNode(d)
@@ -109,14 +109,14 @@ func (c Call) obstacleToRedundancy(d status.Doc) string {
 	if i := slices.IndexFunc(d.Members, func(m status.Member) bool { return m.Joining }); i >= 0 {
 		return d.Members[i].Name + ": does not vote yet"
 	}
-	return strings.TrimPrefix(verdict.Of(d).Redundant, "no, ")
+	return verdict.WhyNotRedundant(d)
 }
 
 // obstacleToFollowing names a node of a standby cluster that does not stream, or returns "".
 func obstacleToFollowing(d status.Doc) string {
 	for _, f := range d.Followers {
 		if f.State != string(cluster.FollowStreaming) {
-			return f.Name + ": " + cmp.Or(f.Trouble, f.Task, f.State)
+			return f.Name + ": " + cmp.Or(d.FollowFailure(f.Name).Trouble().String(), f.Task, f.State)
 		}
 	}
 	return ""

@@ -13,7 +13,7 @@ import (
 
 func TestStatusWait(t *testing.T) {
 	healthy, cloning, replica := docs()["healthy"], docs()["healthy"], docs()["healthy"]
-	cloning.Redundant, cloning.Members[2].State, cloning.Members[2].Task = false, status.StateCloning, "clone: 3 of 9 MB"
+	cloning.Redundant, cloning.Members[2].State, cloning.Members[2].TaskNote = false, status.StateCloning, "3 of 9 MB"
 	replica.Members[1].Role, replica.Members[1].State = status.RoleLearner, status.StateStarting
 	following := func(state string) http.HandlerFunc {
 		return answer(http.StatusOK, status.Doc{Phase: status.PhaseFollowing, Followers: []status.Follower{{Name: "pg1", State: state}}})
@@ -87,15 +87,16 @@ func TestGoodStartIsProgress(t *testing.T) {
 		d := docs()["healthy"]
 		pg2.Name, pg2.Role = "pg2", status.RoleStandby
 		d.Primary, d.Redundant, d.Members[1] = primary, false, pg2
+		d = withProblems(d)
 		printer.show(steps.describe(d, Call{}.obstacleToRedundancy(d), now), now)
 	}
 	see("", status.Member{State: status.StateDown})
 	see("", status.Member{State: status.StateFenced})
 	see("pg1", status.Member{State: status.StateUnreachable})
-	see("pg1", status.Member{State: status.StateCloning, Task: "clone: copying the data"})
+	see("pg1", status.Member{State: status.StateCloning, TaskNote: "copying the data"})
 	see("pg1", status.Member{State: status.StateDown})
 	see("pg1", status.Member{State: status.StateStarting})
-	see("pg1", status.Member{State: status.StateFenced, Task: "fence: disconnecting from the last primary"})
+	see("pg1", status.Member{State: status.StateFenced, TaskNote: "disconnecting from the last primary"})
 	see("pg1", status.Member{State: status.StateCatchingUp})
 	now = now.Add(stepPatience)
 	see("pg1", status.Member{State: status.StateCatchingUp})

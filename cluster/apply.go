@@ -141,7 +141,7 @@ func (s *State) applyInitialized(index uint64, c Initialized) (string, error) {
 	s.Epochs = append(s.Epochs, EpochRecord{Epoch: 1, Primary: c.From, Timeline: c.Timeline, Index: index, Promoted: true})
 	s.HighestTL = max(s.HighestTL, c.Timeline)
 	s.Phase = PhasePromoted
-	d := fmt.Sprintf("%s founds the cluster on timeline %d", s.NameOf(c.From), c.Timeline)
+	d := fmt.Sprintf("%s"+textFounds+"on timeline %d", s.NameOf(c.From), c.Timeline)
 	s.appendHistory(DecisionRecord{Index: index, Epoch: 1, What: "initialized", Detail: d})
 	return d, nil
 }

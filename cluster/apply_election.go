@@ -43,7 +43,7 @@ func (s *State) applyBeginElection(index uint64, at int64, c BeginElection) (str
 	s.Phase = PhaseElecting
 	s.Election = Election{Epoch: c.Epoch, Index: index, Cause: c.Cause, Target: c.Target}
 	s.Election.Down = s.outageStart(at, c)
-	s.appendHistory(DecisionRecord{Index: index, Epoch: c.Epoch, What: "begin_election", Rule: c.Rule, Detail: string(c.Cause) + ": " + c.Detail})
+	s.appendHistory(DecisionRecord{Index: index, Epoch: c.Epoch, What: whatBeginElection, Rule: c.Rule, Detail: string(c.Cause) + ": " + c.Detail})
 	return fmt.Sprintf("epoch %d: %s", c.Epoch, c.Cause), nil
 }
 
@@ -122,7 +122,7 @@ func (s *State) electSuccessor(index uint64, at int64, c Elect) (string, error) 
 		s.inheritPending(c.Candidate)
 	}
 	m := s.Member(c.Candidate)
-	decided.Detail = fmt.Sprintf("%s leads epoch %d from %s on timeline %d (%s)%s", m.Name, c.Epoch, best, next, c.Wait, loss)
+	decided.Detail = fmt.Sprintf("%s"+textLeads+"%d from %s on timeline %d (%s)%s", m.Name, c.Epoch, best, next, c.Wait, loss)
 	s.appendHistory(decided)
 	return decided.Detail, nil
 }
@@ -302,7 +302,7 @@ func (s *State) applyPromoted(index uint64, c Promoted) (string, error) {
 	r.Switch = c.Switch
 	r.NextXID = c.NextXID
 	s.Phase = PhasePromoted
-	d := fmt.Sprintf("%s on timeline %d", s.NameOf(c.From), c.Timeline)
+	d := fmt.Sprintf("%s"+textOnTimeline+"%d", s.NameOf(c.From), c.Timeline)
 	s.appendHistory(DecisionRecord{Index: index, Epoch: c.Epoch, What: "promoted", Detail: d})
 	return d, nil
 }

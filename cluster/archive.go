@@ -114,7 +114,6 @@ type Archive struct {
 
 	Doubt        bool         `json:"doubt,omitempty"`         // another cluster may own the folder, so nothing is written (19.13)
 	Blocked      string       `json:"blocked,omitempty"`       // the error that currently prevents any backup
-	Answers      bool         `json:"answers,omitempty"`       // this version sets Answered
 	Answered     int          `json:"answered,omitempty"`      // value of Asked when the last finished requested backup began
 	Failure      string       `json:"failure,omitempty"`       // why that backup cannot be restored; empty: it can
 	TrialOverdue bool         `json:"trial_overdue,omitempty"` // the last restore test failed, or is too old
@@ -122,16 +121,17 @@ type Archive struct {
 	Claim        ClaimArchive `json:"claim,omitzero"`          // the claim that the agent is to propose
 
 	// Set by every node.
-	Volume  Volume `json:"volume,omitempty"`
-	Key     string `json:"key,omitempty"`     // how the public key ends that it encrypts with, or "none"; empty: an older version
-	Failed  string `json:"failed,omitempty"`  // why it abandoned request Made
-	Oldest  LSN    `json:"oldest,omitempty"`  // start of its WAL; set only while the primary reports a gap
-	KeepS   int64  `json:"keep_s,omitempty"`  // its backup retention
-	Made    int64  `json:"made,omitempty"`    // the last request that it completed or abandoned
-	Awaits  LSN    `json:"awaits,omitempty"`  // its base backup needs the WAL before this in the archive
-	Doing   string `json:"doing,omitempty"`   // current activity, human-readable
-	Trouble string `json:"trouble,omitempty"` // the first serious one of Problems
-	OnDisk  bool   `json:"on_disk,omitempty"` // the backups are a directory on a disk of its machine
+	Volume Volume `json:"volume,omitempty"`
+	Key    string `json:"key,omitempty"`     // how the public key ends that it encrypts with, or "none"
+	Failed string `json:"failed,omitempty"`  // why it abandoned request Made
+	Oldest LSN    `json:"oldest,omitempty"`  // start of its WAL; set only while the primary reports a gap
+	KeepS  int64  `json:"keep_s,omitempty"`  // its backup retention
+	Made   int64  `json:"made,omitempty"`    // the last request that it completed or abandoned
+	Awaits LSN    `json:"awaits,omitempty"`  // its base backup needs the WAL before this in the archive
+	Doing  string `json:"doing,omitempty"`   // current activity, human-readable
+	OnDisk bool   `json:"on_disk,omitempty"` // the backups are a directory on a disk of its machine
+
+	FoundDamage bool `json:"found_damage,omitempty"` // with Failed: the cause is damaged pages
 
 	KeepMonthly  int   `json:"keep_monthly,omitempty"`   // its number of monthly backups
 	KeepEarlierS int64 `json:"keep_earlier_s,omitempty"` // its retention of earlier folders; zero: for good
@@ -151,7 +151,6 @@ func (a Archive) AllProblems() Problems {
 
 // WithProblems returns the status with these problems. It equals a if they are the same.
 func (a Archive) WithProblems(l Problems) Archive {
-	a.Trouble = l.Trouble().String()
 	if len(l) == 0 {
 		a.Problems = nil
 	} else if !slices.Equal(a.AllProblems(), l) {

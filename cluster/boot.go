@@ -112,7 +112,7 @@ func (s *State) applyRegister(index uint64, c Register) (string, error) {
 	}
 	switch {
 	case c.Boot == m.Boot:
-		return "known boot", nil
+		return knownBoot, nil
 	case slices.Contains(m.Past, c.Boot): // a late message: a newer boot is already registered
 		return "", fmt.Errorf("boot %d of %s is over, boot %d is registered", c.Boot.Number, m.Name, m.Boot.Number)
 	// The node runs a program that is too old for the rules in force.
@@ -151,3 +151,9 @@ func (m Mismatch) Reversed() Mismatch {
 	}
 	return m
 }
+
+// knownBoot is the Event.Detail of a Register that has changed nothing.
+const knownBoot = "known boot"
+
+// RepeatsRegister reports whether the event is that of a Register whose boot was registered already.
+func (e Event) RepeatsRegister() bool { return e.Kind == "register" && e.Detail == knownBoot }

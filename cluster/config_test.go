@@ -21,7 +21,7 @@ func (l *transcript) restartStatus(st *Status, a datadriven.CmdArg) {
 	case "started":
 		st.Started = uint64(l.num(a))
 	case "down":
-		st.Role, st.Streaming, st.Trouble = RoleDown, false, "postgres exited"
+		st.Role, st.Streaming, st.Problems = RoleDown, false, Problems{{Code: ProblemPostgresExited, Severity: SeverityError}}
 	case "pending":
 		st.Config.Pending = a.Vals
 	case "held":

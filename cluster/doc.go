@@ -7,7 +7,7 @@
 // then read failover.go and election.go.
 //
 //   - Basic types: ids.go, position.go, blocks.go.
-//   - Replicated state: state.go, command.go, apply*.go (guards and effects), level.go (mixed versions), and history.go
+//   - Replicated state: state.go, command.go, apply*.go (guards and effects), level.go (mixed versions), history.go and resignation.go
 //     with interruption.go (what operators are shown).
 //   - Decision tables, whose rows cite docs/internals/protocol.md (rule.go): failover.go (when an election begins), election.go
 //     (who wins), membership.go, reconcile.go (a node's own Postgres), readonly.go (when a primary refuses writes).
@@ -18,6 +18,6 @@
 //   - Procedures: formation.go (bootstrap), upgrade*.go, restore.go, recover.go and lastresort.go (elections that lose
 //     commits), follow.go and demote.go (standby clusters), archive.go (backups), config.go (Postgres' configuration),
 //     restart.go (rolling restart), schedule.go (scheduled switchover), keys.go (key rotation), scrub.go (damaged pages).
-//   - Messages: message.go, status.go, report.go, operation.go (operators' requests), xact.go,
+//   - Messages: message.go, status.go (status_wire.go for 0.4.0), report.go, operation.go (operators' requests), xact.go,
 //     response.go, problem.go.
 package cluster

@@ -38,9 +38,9 @@ type FollowStatus struct {
 
 	// The rest is for operators, and is empty in a final offer.
 	State    FollowState `json:"state,omitempty"`
-	Source   string      `json:"source,omitempty"` // without secrets
-	Note     string      `json:"note,omitempty"`   // progress
-	Trouble  string      `json:"trouble,omitempty"`
+	Source   string      `json:"source,omitempty"`  // without secrets
+	Note     string      `json:"note,omitempty"`    // progress
+	Failure  string      `json:"trouble,omitempty"` // the error of its last step
 	Received LSN         `json:"received,omitempty"`
 	Replayed LSN         `json:"replayed,omitempty"`
 	LagKnown bool        `json:"lag_known,omitempty"` // the source answers

@@ -8,11 +8,8 @@ import (
 	"strings"
 )
 
-// The history is a bounded list of the cluster's decisions, for operators. Its texts are replicated state, and do not
-// change within a level. That is why some functions here can match on them.
-//
-// A level is a version of the rules by which all nodes apply the log. An epoch is the term of one primary, and an
-// incarnation identifies a node's volume.
+// The history is a bounded list of the cluster's decisions, for operators. Its texts are replicated state, and never
+// change. Where one is the only record of a fact, FormerName and resignation.go decode it, and no other code does.
 
 // DecisionRecord is one record of the history that `pgquorum history` shows (I10).
 type DecisionRecord struct {
@@ -48,10 +45,16 @@ func (s *State) PrimaryOf(e EpochRecord) NodeName {
 	return cmp.Or(s.FormerName(e.Primary), s.NameOf(e.Primary))
 }
 
+// In the records of a founding, an election and a promotion, these follow the primary's name.
+const (
+	textFounds     = " founds the cluster "
+	textLeads      = " leads epoch "
+	textOnTimeline = " on timeline "
+)
+
 // FormerName returns the name of an incarnation that the history still has as the primary of any epoch, or "".
 func (s *State) FormerName(inc Incarnation) NodeName {
-	// These records begin with the primary's name, which this text follows.
-	texts := map[string]string{"initialized": " founds the cluster ", "elect": " leads epoch ", "promoted": " on timeline "}
+	texts := map[string]string{"initialized": textFounds, "elect": textLeads, "promoted": textOnTimeline}
 	for _, d := range s.History {
 		text, names := texts[d.What]
 		if !names || !slices.ContainsFunc(s.Epochs, func(e EpochRecord) bool { return e.Epoch == d.Epoch && e.Primary == inc }) {
@@ -94,36 +97,4 @@ func (c Cause) Describe(before NodeName) string {
 		return "an operator undid a restore"
 	}
 	return string(c)
-}
-
-// Reasons that a primary gives when it resigns. They are stored in the history, where WhyElected matches on them.
-const (
-	LostLease    = "it lost its lease, and so it stopped its Postgres (most nodes were away, or out of reach, or a machine was overloaded)"
-	OutOfMemory  = "out of memory: the kernel's OOM killer ended a process of Postgres"
-	HandedOver   = "handed over: "       // followed by the reason
-	StartedAgain = "was started again: " // followed by why it cannot continue
-)
-
-// WhyElected describes why an epoch began. It prefers the old primary's own reason, while the history still has it.
-func (s *State) WhyElected(epoch Epoch, c Cause, before NodeName) string {
-	for _, d := range s.History {
-		if d.Epoch != epoch || d.What != "begin_election" {
-			continue
-		}
-		reason := strings.TrimPrefix(d.Detail, string(c)+": "+string(before)+": ")
-		switch {
-		case strings.HasPrefix(reason, HandedOver), strings.HasPrefix(reason, StartedAgain):
-			return string(before) + " " + reason
-		case reason == OutOfMemory:
-			return string(before) + " ran " + OutOfMemory
-		case reason == LostLease:
-			return string(before) + " had lost the majority, or was overloaded"
-		default:
-			return c.Describe(before)
-		}
-	}
-	if c == CausePgDown { // the cause does not tell a crash from a lost lease or a restart of the node
-		return "Postgres was down on " + string(before)
-	}
-	return c.Describe(before)
 }

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
 )
 
 // Level is the newest set of rules that this program knows. It covers what Apply does, and what is written into the log
@@ -32,17 +33,22 @@ import (
 //	15 the only data node can be upgraded: Keeper in Elect may be the candidate
 const Level = 15
 
+// LevelOldestPeer is the level of OldestPeer, the oldest release that may run beside this program (PROTOCOL 2.5.e). A
+// cluster's state may still have a lower one: for a moment after all nodes were updated together, and for as long as a
+// member stays away.
+const (
+	LevelOldestPeer = 15
+	OldestPeer      = "0.4.0"
+)
+
 // LevelUpgradeCopy is the level from which a cluster with one data node can be upgraded.
 const LevelUpgradeCopy = 15
 
-// LevelDemote is the level from which a cluster can be demoted, and the nodes of a standby cluster take commands.
+// LevelDemote is the level from which a cluster can be demoted.
 const LevelDemote = 14
 
 // LevelRestore is the level from which a running cluster can be restored.
 const LevelRestore = 13
-
-// LevelSecrets is the level from which running nodes take new secrets and log levels.
-const LevelSecrets = 14
 
 // LevelInterruptions is the level from which outages without an election are recorded.
 const LevelInterruptions = 12
@@ -116,6 +122,33 @@ func (p Program) Meets(needs Program) error {
 		return nil
 	}
 	return &OutdatedError{Runs: p, Needs: needs}
+}
+
+// CheckPeer returns an error if a node that runs p is too old for a link with this program (PROTOCOL 2.5.e).
+func (p Program) CheckPeer(name NodeName) error {
+	if p.Level >= LevelOldestPeer {
+		return nil
+	}
+	return fmt.Errorf("%s runs version %s, which is too old for a rolling update: update all nodes together, or to %s first",
+		name, cmp.Or(p.Version, "unknown"), OldestPeer)
+}
+
+// OutdatedMembers lists those whose last registered program does not know a level, and so keeps it out of force.
+func (s *State) OutdatedMembers(level int) []Member {
+	return slices.DeleteFunc(slices.Clone(s.Members), func(m Member) bool { return m.Quarantined || max(m.Level, 1) >= level })
+}
+
+// RequireLevel returns why an operator's command that needs a level is refused, or nil if that level is in force.
+func (s *State) RequireLevel(level int) error {
+	if s.Level >= level {
+		return nil
+	}
+	var names []NodeName
+	for _, m := range s.OutdatedMembers(level) {
+		names = append(names, m.Name)
+	}
+	return fmt.Errorf("this needs the update of every member: start %s with the new image, on an empty volume if the old one is lost",
+		cmp.Or(JoinNames(names, " and "), "all nodes"))
 }
 
 // Needs is the oldest program that may apply anything to s (PROTOCOL 2.5.c): the level in force, and, for error

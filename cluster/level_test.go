@@ -3,6 +3,7 @@
 package cluster
 
 import (
+	"strings"
 	"testing"
 	"time"
 )
@@ -56,5 +57,32 @@ func TestLearnerStays(t *testing.T) {
 		if _, _, ok := ApplyConf(n, 101, MemberChange{Kind: AddVoter, Epoch: 2, Member: d}); ok != (level < LevelLearner) {
 			t.Errorf("level %d: made a voter: %v", level, ok)
 		}
+	}
+}
+
+// TestRequireLevel: after all others were updated together, the refusal names the member that has stayed away.
+func TestRequireLevel(t *testing.T) {
+	s := baseState()
+	s.Level = LevelConfig
+	for i := range s.Members {
+		s.Members[i].Program = program(Level)
+	}
+	away := &s.Members[1]
+	away.Program = program(LevelConfig)
+	if err := s.RequireLevel(LevelConfig); err != nil {
+		t.Errorf("a level in force: %v", err)
+	}
+	if err := s.RequireLevel(LevelDemote); err == nil || !strings.Contains(err.Error(), "start "+string(away.Name)+" with") {
+		t.Errorf("a later level: %v", err)
+	}
+}
+
+func TestCheckPeer(t *testing.T) {
+	if err := program(LevelOldestPeer).CheckPeer("b"); err != nil {
+		t.Errorf("the oldest peer: %v", err)
+	}
+	err := Program{Level: LevelOldestPeer - 1, Version: "0.3.0"}.CheckPeer("b")
+	if want := "b runs version 0.3.0, which is too old for a rolling update: update all nodes together, or to 0.4.0 first"; err == nil || err.Error() != want {
+		t.Errorf("an older one: %v", err)
 	}
 }

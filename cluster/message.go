@@ -176,7 +176,12 @@ func (g GenesisCopy) For(asker Incarnation) *GenesisCopy {
 }
 
 // Encode writes a message for the wire.
-func (e Envelope) Encode() []byte { return mustJSON(e) }
+func (e Envelope) Encode() []byte {
+	return mustJSON(struct {
+		Envelope
+		Status *wireStatus `json:"status,omitempty"`
+	}{e, e.Status.toWire()})
+}
 
 // DecodeEnvelope reads a message from the wire.
 func DecodeEnvelope(b []byte) (Envelope, error) {
@@ -184,5 +189,6 @@ func DecodeEnvelope(b []byte) (Envelope, error) {
 	if err := json.Unmarshal(b, &e); err != nil {
 		return Envelope{}, fmt.Errorf("decode message: %w", err)
 	}
+	e.Status.fromWire()
 	return e, nil
 }

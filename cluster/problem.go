@@ -17,7 +17,6 @@ type ProblemCode string
 
 // The codes that more than one package needs.
 const (
-	ProblemUnclassified   ProblemCode = "unclassified" // from an older node, which reports only a text
 	ProblemNoPrimary      ProblemCode = "no_primary"
 	ProblemBackupWindow   ProblemCode = "backup_window_shortened"
 	ProblemNotRedundant   ProblemCode = "not_redundant"
@@ -45,8 +44,12 @@ const (
 	ProblemTaskFailed     ProblemCode = "task_failed"
 	ProblemClientsRefused ProblemCode = "clients_refused"
 	ProblemGatewayGone    ProblemCode = "gateway_gone"
+	ProblemFollowFailing  ProblemCode = "follow_failing"
 	ProblemClock          ProblemCode = "clock_differs"
 )
+
+// OfBackups reports whether the problem concerns the backups. The codes of all those, and of no others, begin alike.
+func (c ProblemCode) OfBackups() bool { return strings.HasPrefix(string(c), "backup_") }
 
 // Severity is how urgent a problem is.
 type Severity string
@@ -76,10 +79,10 @@ func NewProblem(code ProblemCode, severity Severity, text, remedy string) Proble
 }
 
 // CutQuote splits a sentence where it begins to quote Postgres, whose messages may contain data. It is for what exists
-// only as text: errors, the stored history, and the reports of older nodes.
+// only as text: errors, and the stored history.
 func CutQuote(text string) (ours, quote string) {
 	ours = text
-	// Nodes of 0.2.0 quote an error in pg_hba.conf without its severity.
+	// The last mark is for a history that 0.2.0 has stored, which quotes an error in pg_hba.conf without its severity.
 	for _, mark := range [...]string{": FATAL:", ": PANIC:", ": ERROR:", ", if there were any:"} {
 		if i := strings.Index(ours, mark); i >= 0 {
 			ours = ours[:i+strings.IndexByte(mark, ':')]
@@ -98,6 +101,15 @@ func (p Problem) Public() Problem {
 	}
 	p.Detail = ""
 	return p
+}
+
+// Brief is String for a text that anyone may come to read. From such a text only a quote of Postgres can be cut off later,
+// so any other Detail is left out here.
+func (p Problem) Brief() string {
+	if public, _ := CutQuote(p.String()); public != p.Summary {
+		p = p.Public()
+	}
+	return p.String()
 }
 
 // String joins the summary, the detail and the remedy. A remedy that begins with a capital is a sentence of its own.
@@ -145,6 +157,14 @@ func (l Problems) On(node NodeName) Problems {
 func (l Problems) With(codes ...ProblemCode) Problems {
 	return slices.DeleteFunc(slices.Clone(l), func(p Problem) bool { return !slices.Contains(codes, p.Code) })
 }
+
+// OfBackups returns the problems that concern the backups.
+func (l Problems) OfBackups() Problems {
+	return slices.DeleteFunc(slices.Clone(l), func(p Problem) bool { return !p.Code.OfBackups() })
+}
+
+// Serious reports whether any of the problems is.
+func (l Problems) Serious() bool { return slices.ContainsFunc(l, Problem.Serious) }
 
 // Trouble returns the first serious problem, or the zero value, whose text is empty.
 func (l Problems) Trouble() Problem {

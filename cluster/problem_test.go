@@ -45,3 +45,10 @@ func TestProblemsSelect(t *testing.T) {
 		t.Errorf("by code: %+v", got)
 	}
 }
+
+func TestBriefKeepsQuote(t *testing.T) {
+	const text = "postgres exited: FATAL:  no directory"
+	if got := NewProblem("any", SeverityError, text, "").Brief(); got != text {
+		t.Errorf("got %q", got)
+	}
+}

@@ -24,12 +24,12 @@ type Response struct {
 	OK  bool   `json:"ok"`  // the outcome is OutcomeDone
 	Msg string `json:"msg"` // for people: the result, or the reason why there is none
 
-	Outcome Outcome `json:"outcome,omitempty"` // empty from a node of release 0.2.0 or older: see WithOutcome
+	Outcome Outcome `json:"outcome,omitempty"`
 	// NeedsConfirmation: Msg says what would be lost, and has the command that goes ahead.
 	NeedsConfirmation bool `json:"needs_confirmation,omitempty"`
 }
 
-// NothingDoneSuffix ends the message of a refusal. Nodes of release 0.2.0 and older recognise a refusal by it.
+// NothingDoneSuffix ends the message of a refusal.
 const NothingDoneSuffix = "; nothing was done"
 
 // Response returns a response with this outcome.
@@ -42,20 +42,3 @@ func (o Outcome) Response(msg string) Response {
 
 // Reason returns the message for use inside another one, where "nothing was done" may not hold.
 func (r Response) Reason() string { return strings.TrimSuffix(r.Msg, NothingDoneSuffix) }
-
-// WithOutcome completes the response of a node of release 0.2.0 or older. It is the only code that reads a message. Those
-// releases do not tell a failure from an unknown outcome, so both are unknown.
-func (r Response) WithOutcome() Response {
-	switch {
-	case r.Outcome != "":
-		return r
-	case r.OK:
-		r.Outcome = OutcomeDone
-	case strings.HasSuffix(r.Msg, NothingDoneSuffix):
-		r.Outcome = OutcomeRefused
-	default:
-		r.Outcome = OutcomeUnknown
-	}
-	r.NeedsConfirmation = strings.Contains(r.Msg, "To do it: ") || strings.Contains(r.Msg, "Otherwise: pgquorum failover --may-lose-commits")
-	return r
-}

@@ -115,7 +115,7 @@ func restartSteps() []Rule[LeaderView, LeaderOutcome] {
 			},
 		},
 		{
-			"M420", "22.2", "it waits for the last node to be back, for the configuration to arrive, and for enough standbys",
+			RuleRestartWaits, "22.2", "it waits for the last node to be back, for the configuration to arrive, and for enough standbys",
 			func(v *LeaderView) bool { return v.State.Restarting() && v.RestartWait() != "" },
 			func(v *LeaderView) LeaderOutcome { return wait(RestartWaits + v.RestartWait()) },
 		},
@@ -185,12 +185,15 @@ func (v *LeaderView) restartFailure() string {
 	if node == nil || !node.isHeard() {
 		return ""
 	}
-	staysDown := node.Status.Role == RoleDown && node.Status.Trouble != "" && v.RestartAge >= StuckDeadline
+	staysDown := node.Status.Role == RoleDown && node.Status.Problems.Serious() && v.RestartAge >= StuckDeadline
 	if staysDown {
 		return fmt.Sprintf("Postgres does not start on %s. See pgquorum status", v.State.NameOf(turn.Node))
 	}
 	return ""
 }
+
+// RuleRestartWaits is the rule of a decision by which a rolling restart waits.
+const RuleRestartWaits RuleID = "M420"
 
 // RestartWaits precedes the result of RestartWait in a decision.
 const RestartWaits = "the rolling restart waits: "

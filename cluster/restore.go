@@ -64,7 +64,7 @@ func (s *State) electRestored(index uint64, at int64, c Elect) (string, error) {
 	s.Base = nil
 	s.WayBack = back
 	s.ArchiveFolder = fmt.Sprintf("%08x", uint32(u.System)) // the old data's backups stay as they are, for a rollback
-	d := fmt.Sprintf("%s leads epoch %d with the data of %s on timeline %d", s.NameOf(c.Candidate), c.Epoch, u.RestoredTo, e.Timeline)
+	d := fmt.Sprintf("%s"+textLeads+"%d with the data of %s on timeline %d", s.NameOf(c.Candidate), c.Epoch, u.RestoredTo, e.Timeline)
 	s.appendHistory(DecisionRecord{Index: index, Epoch: c.Epoch, What: "elect", Rule: c.Rule, Detail: d})
 	return d, nil
 }

@@ -5,7 +5,6 @@ package cluster
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/internal/bytesize"
@@ -189,29 +188,3 @@ func (all SpeedSamples) judgeDirection(n *SpeedSample, verb string, link func(ne
 }
 
 func megabits(bytes int64) float64 { return float64(bytes) * 8 / 1e6 }
-
-// WasSlow is the reason with which a slow primary hands over. The figures follow it.
-const WasSlow = "it was slow"
-
-// ReplacesSlowPrimary reports whether the history shows that an epoch began by PROTOCOL 26.6.
-func (s *State) ReplacesSlowPrimary(e Epoch) bool { return s.BeganByHandover(e, WasSlow) }
-
-// WasUnreachable is the reason with which a primary hands over to which nobody can connect (PROTOCOL 10.8).
-const WasUnreachable = "nobody could connect to its port"
-
-// BeganByHandover reports whether the history shows that an epoch began because the primary handed over for this reason.
-func (s *State) BeganByHandover(e Epoch, reason string) bool {
-	return slices.ContainsFunc(s.History, func(d DecisionRecord) bool {
-		parts := strings.SplitN(d.Detail, ": ", 3) // cause, node and reason
-		return d.Epoch == e && d.What == "begin_election" && strings.HasPrefix(parts[len(parts)-1], HandedOver+reason)
-	})
-}
-
-// ReportedCause returns the cause of an epoch's election as users are told it. A slow or unreachable primary hands over
-// with CausePgDown only so that the election does not wait for it.
-func (s *State) ReportedCause(e Epoch, stored Cause) Cause {
-	if stored == CausePgDown && (s.ReplacesSlowPrimary(e) || s.BeganByHandover(e, WasUnreachable)) {
-		return CauseSwitchover
-	}
-	return stored
-}

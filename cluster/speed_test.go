@@ -70,12 +70,3 @@ func TestJudgeNetwork(t *testing.T) {
 		}
 	}
 }
-
-func TestReplacesSlowPrimary(t *testing.T) {
-	for reason, want := range map[string]bool{HandedOver + WasSlow + ": an fsync takes": true, "ERROR: " + HandedOver + WasSlow: false} {
-		s := State{History: []DecisionRecord{{Epoch: 2, What: "begin_election", Detail: string(CausePgDown) + ": a: " + reason}}}
-		if s.ReplacesSlowPrimary(2) != want || s.ReplacesSlowPrimary(3) {
-			t.Errorf("%q: want %v, and only in its epoch", reason, want)
-		}
-	}
-}

@@ -44,9 +44,8 @@ type Status struct {
 	Mode        Mode          `json:"mode,omitempty"`      // its PGQUORUM_DURABILITY
 	Task        string        `json:"task,omitempty"`      // the agent's current task, or the description of its last decision
 	TaskNote    string        `json:"task_note,omitempty"` // the progress of that task
-	Trouble     string        `json:"trouble,omitempty"`   // the text of the first serious one of Problems
 	Problems    Problems      `json:"problems,omitempty"`
-	Said        string        `json:"said,omitempty"`        // output of the user's script that caused Trouble; may contain secrets
+	Said        string        `json:"said,omitempty"`        // output of the user's script that has failed; may contain secrets
 	Guarded     bool          `json:"guarded,omitempty"`     // a planned stop waits for the others
 	OtherSystem bool          `json:"foreign,omitempty"`     // its data has another system identifier, so it takes no part
 	Senders     []Sender      `json:"senders,omitempty"`     // as primary: its WAL senders
@@ -82,8 +81,7 @@ type Status struct {
 	Slots       []string      `json:"slots,omitempty"`       // as primary: the logical slots that are to survive a failover (12.7)
 	Ending      []string      `json:"ending,omitempty"`      // as primary: the logical slots that will not
 	Unready     []string      `json:"unready,omitempty"`     // as standby: the primary's Slots that would not survive if this node won (12.9)
-	Synced      []string      `json:"synced,omitzero"`       // as standby: the primary's Slots that would survive; nil: not reported
-	Altered     []string      `json:"altered,omitzero"`      // ALTER SYSTEM settings, as name=checksum of the value; nil: unknown
+	Synced      []string      `json:"synced,omitzero"`       // as standby: the primary's Slots that would survive; 0.4.0 needs an empty list for none
 	Archive     *Archive      `json:"archive,omitempty"`     // the backups; nil: this node makes none
 	Archived    *Archived     `json:"archived,omitempty"`    // the archive of the user's archive_command; nil: this node has none
 
@@ -99,7 +97,7 @@ type Status struct {
 	NextXID uint64      `json:"next_xid,omitempty"` // as primary: the ID after that of the newest finished transaction; zero: not known
 	Stale   StaleChecks `json:"stale,omitzero"`
 
-	DataCopy int `json:"data_copy,omitempty"` // 1 when PID 1 starts, and one more with each finished clone; zero: an older version
+	DataCopy int `json:"data_copy,omitempty"` // 1 when PID 1 starts, and one more with each finished clone
 
 	Scrub  Scrub  `json:"scrub,omitzero"`
 	Repair Repair `json:"repair,omitzero"`
@@ -109,17 +107,19 @@ type Status struct {
 	ClosedPorts []Incarnation `json:"closed_ports,omitempty"` // the nodes to whose Postgres its last connection has failed (10.7)
 	PortClosed  bool          `json:"port_closed,omitempty"`  // the other nodes have long failed to connect to its own
 
+	NotCompared string `json:"not_compared,omitempty"` // the line of Advice that says why its image could not be compared with the data
+
 	Holds Holding `json:"holds,omitempty"`
 
 	NoGrantYet bool `json:"no_grant_yet,omitempty"` // it has granted no lease since its PID 1 started (10.4)
 
 	// These find clocks that are wrong. That is only reported: no decision depends on the time of day (4.11).
-	SentMS  int64                 `json:"sent_ms,omitempty"`  // Unix time by its clock; zero: an older version
+	SentMS  int64                 `json:"sent_ms,omitempty"`  // Unix time by its clock
 	AheadMS map[Incarnation]int64 `json:"ahead_ms,omitempty"` // the peers whose clocks are far ahead of its own, and by how much at least
 }
 
 // Holding is what a node has in place of the cluster's present data (PROTOCOL 20.14). It is empty if the node has that
-// data, has not looked yet, or runs an older version.
+// data, or has not looked yet.
 type Holding string
 
 // The holdings.

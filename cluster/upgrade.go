@@ -136,7 +136,7 @@ func (s *State) electUpgraded(index uint64, at int64, c Elect) (string, error) {
 	}
 	s.replaceSystem(u.System)
 	s.Base, s.WayBack = nil, back
-	d := fmt.Sprintf("%s leads epoch %d with the data of Postgres %d on timeline %d", s.NameOf(c.Candidate), c.Epoch, u.Major, e.Timeline)
+	d := fmt.Sprintf("%s"+textLeads+"%d with the data of Postgres %d on timeline %d", s.NameOf(c.Candidate), c.Epoch, u.Major, e.Timeline)
 	s.appendHistory(DecisionRecord{Index: index, Epoch: c.Epoch, What: "elect", Rule: c.Rule, Detail: d})
 	return d, nil
 }
@@ -201,7 +201,7 @@ func (s *State) electRollback(index uint64, at int64, c Elect) (string, error) {
 	if b.Op() == OpRestore {
 		s.ArchiveFolder = b.Folder
 	}
-	d := fmt.Sprintf("%s leads epoch %d with the data from before the %s, from %s on timeline %d", s.NameOf(c.Candidate), c.Epoch, b.Op(), b.End, e.Timeline)
+	d := fmt.Sprintf("%s"+textLeads+"%d with the data from before the %s, from %s on timeline %d", s.NameOf(c.Candidate), c.Epoch, b.Op(), b.End, e.Timeline)
 	s.appendHistory(DecisionRecord{Index: index, Epoch: c.Epoch, What: "elect", Rule: c.Rule, Detail: d})
 	return d, nil
 }

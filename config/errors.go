@@ -24,6 +24,7 @@ type Problem struct {
 	Rule     string // what is wrong
 	Fix      string // what to do, unless the rule makes that obvious
 
+	weak     bool // a secret is easy to guess
 	official bool // the mistake has the text and the exit code of the base image
 }
 

@@ -33,8 +33,7 @@ func ParseFormat1(environ, args []string, hostname string, readFile func(string)
 		p.warn("argument %s is left out: %s (%s)", o.Form, why, fix)
 	}
 	p.problems = slices.DeleteFunc(p.problems, func(q Problem) bool {
-		// The texts of secretWeakness and requireStrong begin with "is too ".
-		weak := (q.Variable == secretVar || q.Variable == secretAlsoVar) && strings.HasPrefix(q.Rule, "is too ")
+		weak := (q.Variable == secretVar || q.Variable == secretAlsoVar) && q.weak
 		// verbatim has a value before it was cleaned of quotes and white space, which is how that release read it.
 		if weak = weak && utf8.RuneCountInString(p.verbatim[q.Variable]) >= minSecretFormat1; weak {
 			p.warn("%s %s (docs/guides/security.md#rotate-secrets says how to change it)", q.Variable, q.Rule)

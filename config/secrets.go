@@ -59,13 +59,18 @@ func (p *parser) requireStrong(name string, secret Secret) {
 	}
 	switch {
 	case verbatim == password:
-		p.fail(name, secretFix(name), "%s", cmp.Or(why, shared))
+		p.failWeak(name, cmp.Or(why, shared))
 	case why == "":
 	case secretWeakness(verbatim) == "": // an existing cluster may use it
 		p.warn("%s %s (docs/guides/security.md#rotate-secrets says how to change it)", name, why)
 	default:
-		p.fail(name, secretFix(name), "%s", why)
+		p.failWeak(name, why)
 	}
+}
+
+func (p *parser) failWeak(name, why string) {
+	p.fail(name, secretFix(name), "%s", why)
+	p.problems[len(p.problems)-1].weak = true
 }
 
 // secretWeakness returns why a secret is easy to guess, or "".

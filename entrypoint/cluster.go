@@ -162,9 +162,9 @@ func (m *member) run(ctx context.Context, signals <-chan os.Signal) int {
 // runNode runs the node until it stops, or has left its cluster.
 func (m *member) runNode(ctx context.Context, stop, reload <-chan struct{}) (code int, left bool) {
 	opt := m.options()
-	opt.Agent.Advice = ignoredRestoreWarning(m.standingRestore(), m.stateDir, m.dataDir)
-	if opt.Agent.Advice != "" {
-		m.log.Warn("configuration", "reason", opt.Agent.Advice)
+	opt.Agent.RestoreIgnored = ignoredRestoreWarning(m.standingRestore(), m.stateDir, m.dataDir)
+	if opt.Agent.RestoreIgnored != "" {
+		m.log.Warn("configuration", "reason", opt.Agent.RestoreIgnored)
 	}
 	opt.Postgres.Tune = tunedSettings(m.cfg, m.log)
 	opt.Postgres.StandbyFeedback = m.cfg.StandbyFeedback && m.cfg.Follow.Empty()
@@ -194,7 +194,7 @@ func (m *member) options() node.Options {
 	return node.Options{
 		Agent: agent.Options{
 			Self: m.id.incarnation, Name: cfg.Self.Name, Program: cluster.Program{Level: cluster.Level, Version: version},
-			Boot: m.id.boot, Boots: m.id.boots, Port: cmp.Or(cfg.AdvertisePort, cfg.ServerPort()), Trouble: m.volumeProblem,
+			Boot: m.id.boot, Boots: m.id.boots, Port: cmp.Or(cfg.AdvertisePort, cfg.ServerPort()), Ephemeral: m.volumeProblem,
 			Witness: cfg.Witness(), Learner: cfg.Role == config.RoleLearner, Priority: cfg.Priority, LeaseMS: formed.LeaseMS, Mode: mode,
 			Degrade:     time.Duration(cfg.Degrade),
 			CommitLimit: time.Duration(cfg.CommitTimeout), KeepSlowPrimary: !cfg.ReplaceSlow,

@@ -47,7 +47,10 @@ func TestReportKeepsSecrets(t *testing.T) {
 	s := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var doc any = doctor.Inspect(doctor.DataLocation{DataDir: data, StateDir: state})
 		if r.URL.Path == status.PathStatus {
-			d := status.Doc{Cluster: "1", Node: "a", Primary: "a", Members: []status.Member{{Name: "a", Said: "CREATE ROLE app PASSWORD 'hunter2'", Trouble: `the first initialisation failed: FATAL: there is no key "hunter2"`}}}
+			d := status.Doc{Cluster: "1", Node: "a", Primary: "a", Members: []status.Member{{Name: "a", Said: "CREATE ROLE app PASSWORD 'hunter2'"}}}
+			failed := cluster.NewProblem(cluster.ProblemTaskFailed, cluster.SeverityError, `the first initialisation failed: FATAL: there is no key "hunter2"`, "")
+			failed.Node = "a"
+			d.SetProblems(cluster.Problems{failed})
 			d.Members[0].Config = &status.MemberConfig{Version: 1, Held: []string{"huge_pages"}, HeldWhy: secret, Refused: secret, Invalid: secret}
 			d.Config = &status.Config{Version: 1, Differences: []status.Difference{
 				{Name: "app.pin", Values: map[string]string{"a": cluster.HiddenValue + secret, "b": secret}},

@@ -124,7 +124,7 @@ func (f *Follower) Status() (cluster.FollowStatus, cluster.SystemID) {
 	s := f.status
 	f.config.cluster.describe(&s)
 	if f.record.Promoted {
-		s.Promoted, s.State, s.Trouble = true, cluster.FollowPromoting, ""
+		s.Promoted, s.State, s.Failure = true, cluster.FollowPromoting, ""
 	}
 	return s, f.record.System
 }
@@ -143,8 +143,8 @@ func (f *Follower) publish(s cluster.FollowStatus) {
 	f.status = s
 	f.mu.Unlock()
 	switch {
-	case s.Trouble != "" && kindOf(s.Trouble) != kindOf(before.Trouble):
-		f.opt.Log.Warn("standby cluster", "trouble", s.Trouble)
+	case s.Failure != "" && kindOf(s.Failure) != kindOf(before.Failure):
+		f.opt.Log.Warn("standby cluster", "trouble", s.Failure)
 	case s.State == cluster.FollowStreaming && (before.State != s.State || before.Source != s.Source):
 		f.opt.Log.Info("following", "from", s.Source)
 	}
@@ -176,7 +176,7 @@ func (f *Follower) Run(ctx context.Context, mayBegin func() error) {
 		if err != nil {
 			s.Note = err.Error()
 		} else if err := errors.Join(f.stepReinit(ctx, &s), f.step(ctx, &s)); err != nil {
-			s.Trouble = strings.ReplaceAll(err.Error(), "\n", "; ")
+			s.Failure = strings.ReplaceAll(err.Error(), "\n", "; ")
 		}
 		if ctx.Err() == nil {
 			f.publish(s)

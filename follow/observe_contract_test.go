@@ -74,7 +74,7 @@ func (n *node) awaitKept(why, rows string) {
 		if status.State == cluster.FollowCloning || status.State == cluster.FollowStreaming {
 			n.t.Fatalf("%s gives up its copy: %+v", n.db.Name, status)
 		}
-		return status, strings.Contains(status.Trouble, why)
+		return status, strings.Contains(status.Failure, why)
 	})
 	n.awaitRows(cluster.FollowDetached, rows)
 }

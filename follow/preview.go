@@ -55,9 +55,8 @@ func (c *collationCheck) run(ctx context.Context, of pgctl.SourceCopy) error {
 		return fmt.Errorf("this node gets no readers until its collations are compared with the source's: %w", err)
 	case err != nil: // the last result stands
 	case len(found.Sorted) > 0: // the collations whose versions differ
-		what, _, _ := strings.Cut(found.Sorted[0], "): ")
-		c.mismatch = errors.New("this node gets no readers, because its indexes may give wrong answers: " + what +
-			"). Use an image on the same release of the same system as the source, or run pgquorum reindex after the promotion")
+		c.mismatch = errors.New("this node gets no readers, because its indexes may give wrong answers: " + found.FirstSorted +
+			". Use an image on the same release of the same system as the source, or run pgquorum reindex after the promotion")
 	default:
 		c.mismatch = nil
 	}
@@ -98,8 +97,8 @@ func (f *Follower) Preview(ctx context.Context, offers []cluster.Offer) (string,
 		list("nodes", err.Error())
 	}
 	for _, o := range offers {
-		if o.Follow != nil && o.Follow.Trouble != "" {
-			list(string(o.Name), o.Follow.Trouble)
+		if o.Follow != nil && o.Follow.Failure != "" {
+			list(string(o.Name), o.Follow.Failure)
 		}
 	}
 	found, err := f.config.copy().Compare(ctx)

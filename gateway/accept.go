@@ -53,7 +53,7 @@ const (
 func (g *Gateway) noServerMessage(ctx context.Context, why string) string {
 	switch why {
 	case reasonBlocked:
-		why += ", because of the nodes' pg_hba.conf: see the gateway's log"
+		why += ", because of the nodes' pg_hba.conf or an old release: see the gateway's log"
 	case reasonNoPrimary:
 		why = g.withAdvice(ctx, why)
 	}

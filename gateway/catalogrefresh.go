@@ -199,7 +199,7 @@ type catalogQuestion struct {
 	Database []byte `json:"dbname"`
 }
 
-// askStamp returns "" if the node fails, or is too old to have one.
+// askStamp returns "" if the node fails.
 func (c catalogRefresh) askStamp(ctx context.Context) string {
 	g := c.cs.g
 	g.catalogs.asking.Lock()

@@ -37,7 +37,7 @@ func newClientSockets() *clientSockets {
 	return &clientSockets{changed: make(chan struct{}, 1), open: map[*clientSocket]bool{}}
 }
 
-// learn takes the settings from a node's update. A witness has none, and neither has a node of 0.3.0.
+// learn takes the settings from a node's update. A witness has none.
 func (c *clientSockets) learn(u NodeUpdate) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

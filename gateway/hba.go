@@ -84,10 +84,6 @@ func (h *hbaCheck) checkPassword(ctx context.Context, c *pgsession.Client) error
 
 // ask asks the server's own node: another one may have other rules.
 func (h *hbaCheck) ask(ctx context.Context, r clientauth.Request) (clientauth.Verdict, error) {
-	if h.link != nil && !h.link.checksHBA.Load() {
-		return "", pgsession.Refusal(codeInvalidAuthorization, "the node is too old to apply pg_hba.conf to a gateway's clients: "+
-			"update it, or set PGQUORUM_GATEWAY_HBA=off on the gateway")
-	}
 	r.Client, r.Age = remoteAddress(h.conn.client).Addr(), time.Since(h.conn.dialedAt)
 	a := h.g.lookupOn(ctx, h.link, LoginLookup{Check: &r}, reauthTimeout+lookupTimeout)
 	if a.Error != "" {

@@ -4,7 +4,6 @@ package gateway
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -17,7 +16,6 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/internal/lookup"
 	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
@@ -56,7 +54,6 @@ func TestHBA(t *testing.T) {
 		{"rejected", "bob", rejected, rejected, func(*lab, *Options) {}},
 		{"off", "bob", in, in, func(_ *lab, o *Options) { o.HBA = false }},
 		{"on at the node", "bob", rejected, rejected, func(l *lab, o *Options) { o.HBA, l.a.server.RequireCheck = false, true }},
-		{"older node", "app", "too old", "too old", func(l *lab, _ *Options) { l.a.server.Check = nil }},
 		{"no verifiers", "app", in, "TLS hides", func(l *lab, _ *Options) { l.a.server.Login, l.b.server.Login = nil, nil }},
 		{"end to end", "app", in, in, func(l *lab, _ *Options) {
 			l.a.server.Login, l.b.server.Login = nil, nil
@@ -132,23 +129,6 @@ func TestHBAAfterFailover(t *testing.T) {
 		if got := firstErrorCode(t, c); got != want {
 			t.Errorf("the new primary admits %s: SQLSTATE %q, want %q", admitted, got, want)
 		}
-	}
-}
-
-// TestHBABlocksOlderGateway: it does so from the first update on, and never blocks a current one.
-func TestHBABlocksOlderGateway(t *testing.T) {
-	l, opt := labNodes(t, testTimeout)
-	l.a.server.RequireCheck = true
-	for _, current := range []bool{false, true} {
-		c, err := New(opt).dialNode(t.Context(), &lookup.Dialer{}, opt.Nodes[0])
-		if err != nil {
-			t.Fatal(err)
-		}
-		var first NodeUpdate
-		if err := errors.Join(writeLine(c, LinkRequest{KnowsClients: current}), json.NewDecoder(c).Decode(&first)); err != nil || (first.Shut == "") != current {
-			t.Errorf("current: %t, blocked by %q (%v)", current, first.Shut, err)
-		}
-		_ = c.Close()
 	}
 }
 

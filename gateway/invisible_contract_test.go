@@ -5,7 +5,6 @@
 package gateway
 
 import (
-	"context"
 	"encoding/binary"
 	"fmt"
 	"io"
@@ -23,7 +22,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 	"github.com/pgquorum/pgquorum/tools/needs"
 )
@@ -41,13 +39,9 @@ func eachMethod(t *testing.T, schema string, test func(l calmLab, markers bool))
 		pg := startPostgres(t, server, "wal_level=logical\nlog_min_messages=warning\nlog_line_prefix='@%a '\nautovacuum=off\n")
 		admin := pg.Conn()
 		pgtest.Query(t, admin, schema)
-		replicated := func(l *lab, _ *Options) {
-			l.a.server.Replicated = func(context.Context) (cluster.LSN, cluster.LSN, error) { return 1, 1, nil }
-			l.b.server.Replicated = l.a.server.Replicated
-		}
 		for name, markers := range map[string]bool{"markers": true, "xids": false} {
 			t.Run(name, func(t *testing.T) {
-				f := &failoverLab{lab: newSessionLab(t, testTimeout, nil, nil, (&labFinder{pg: pg}).install(markers), replicated), epoch: 1}
+				f := &failoverLab{lab: newSessionLab(t, testTimeout, nil, nil, (&labFinder{pg: pg}).install(markers)), epoch: 1}
 				f.addRole(pg, name)
 				f.a.port, f.b.port = pg.Port, pg.Port
 				f.g.inspectionDelay.Store(int64(time.Hour))

@@ -23,6 +23,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/config/certs"
 	"github.com/pgquorum/pgquorum/gateway/pgsession"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 	"github.com/pgquorum/pgquorum/pgformat/password"
 )
 
@@ -89,6 +90,10 @@ func startNode(t *testing.T, name string, key []byte) (*fakeNode, Node) {
 	n.setService(view.Service{})
 	n.server = NewNodeServer(func(context.Context) (view.Service, error) { return *n.now.Load(), nil }, slog.New(slog.DiscardHandler))
 	n.server.Open = func(transactions int) { n.open.Store(int64(transactions)) }
+	n.server.Screen = func(context.Context, clientauth.Screen) (clientauth.Screening, error) {
+		return clientauth.Screening{Verdict: clientauth.Admitted}, nil
+	}
+	n.server.Replicated = func(context.Context) (flushed, replicated cluster.LSN, err error) { return 1, 1, nil }
 	n.nodes.Store(&[]Node{})
 	n.server.Nodes = func() []Node { return *n.nodes.Load() }
 	go acceptEach(links, func(c net.Conn) { n.server.Serve(t.Context(), tls.Server(c, conf)) })

@@ -159,10 +159,9 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 			_ = c.NetConn().Close()
 			return
 		}
-		// These say which checks of clients against pg_hba.conf the node offers or demands.
-		l.screens.Store(m.Screens)
-		l.admitsProbe.Store(m.AdmitsProbe)
-		l.checksHBA.Store(m.ChecksHBA)
+		if m.nodeBaseline != supportedNode {
+			m.Shut = nodeTooOld
+		}
 		l.requiresHBA.Store(m.RequiresHBA)
 		for _, c := range m.Cancels {
 			g.onRelayedCancel(ctx, l, c)
@@ -202,7 +201,7 @@ type link struct {
 	due      chan struct{}   // signalled when a message is due
 	ended    chan struct{}   // closed with the link
 
-	checksHBA, requiresHBA, screens, admitsProbe atomic.Bool // as in the last NodeUpdate
+	requiresHBA atomic.Bool // as in the last NodeUpdate
 
 	screenTurns   [maxScreens]sync.Mutex // limit the concurrent calls of askScreen
 	wal, position sharedLookup           // see Gateway.poll
@@ -241,9 +240,7 @@ func (g *Gateway) sendProbes(c net.Conn, l *link) error {
 		}
 		g.mu.Unlock()
 		if report {
-			// The flags tell the node that this version obeys RequiresHBA, lets no client gain by a trust rule for the
-			// gateway's address, and can use tunnels.
-			q.Self, q.KnowsClients, q.GuardsTrust, q.KnowsTunnels = g.stats(), true, true, true
+			q.Self, q.gatewayBaseline, q.KnowsTunnels = g.stats(), supportedGateway, true
 		}
 		if err := writeLine(c, q); err != nil {
 			return err

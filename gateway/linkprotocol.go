@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
@@ -23,8 +24,8 @@ import (
 //   - The gateway sends "lookups", and the node answers each under its ticket. Despite their name, LoginLookup and
 //     LoginInfo carry every such question. A "stamp" is a value that changes whenever what it stands for may have.
 //
-// Gateways and nodes may differ in their versions, so each side announces what it supports. A "kept" session is one
-// that stays connected when the primary changes, and a "spare" its second login, at a standby that may be promoted.
+// Gateways and nodes may differ in their versions, so each side announces what it supports. Neither serves clients with
+// a release before cluster.OldestPeer (PROTOCOL 2.5.g).
 
 // Protocol is the ALPN name of the links between gateways and nodes. Each message is one line of JSON. Unknown fields
 // are ignored.
@@ -48,10 +49,9 @@ type NodeUpdate struct {
 	Tunnel  bool `json:"tunnel,omitempty"`
 	tunnels *tunnelRoute
 
-	ChecksHBA   bool `json:"checks_hba,omitempty"`   // LoginLookup.Check is served
-	RequiresHBA bool `json:"requires_hba,omitempty"` // and has to precede every login here
-	Screens     bool `json:"screens,omitempty"`      // LoginLookup.Screen is served
-	AdmitsProbe bool `json:"admits_probe,omitempty"` // its pg_hba.conf has clientauth.ProbeRule
+	RequiresHBA bool `json:"requires_hba,omitempty"` // LoginLookup.Check has to precede every login here
+
+	nodeBaseline
 
 	Moves        bool `json:"moves,omitempty"`         // LinkRequest.Vouch, LoginLookup.Stamp and LoginLookup.Position are served
 	KeepsReaders bool `json:"keeps_readers,omitempty"` // no client of the read port needs passthrough here
@@ -59,7 +59,7 @@ type NodeUpdate struct {
 	FindsCommits bool `json:"finds_commits,omitempty"` // LoginLookup.Commits is served
 	Exposed      bool `json:"exposed,omitempty"`       // its sessions may see a commit that is not replicated
 
-	ClientTCP *clientauth.TCPSettings `json:"client_tcp,omitempty"` // of its Postgres; nil: it has none, or is too old
+	ClientTCP *clientauth.TCPSettings `json:"client_tcp,omitempty"` // of its Postgres; nil: it has none
 
 	Cancels []RelayedCancel `json:"cancels,omitempty"` // from other gateways
 
@@ -76,7 +76,7 @@ type LoginLookup struct {
 	// Screen asks whether what a server has sent so far on a relayed connection may reach the client.
 	Screen *clientauth.Screen `json:"screen,omitempty"` // if set, only the Screening is wanted
 
-	WAL      bool `json:"wal,omitempty"`      // only LoginInfo.WAL is wanted; nodes before 0.3.0 answer without it
+	WAL      bool `json:"wal,omitempty"`      // only LoginInfo.WAL is wanted
 	Stamp    bool `json:"stamp,omitempty"`    // only LoginInfo.Stamp is wanted
 	Room     bool `json:"room,omitempty"`     // with Stamp: and LoginInfo.Room
 	Position bool `json:"position,omitempty"` // only LoginInfo.Position is wanted
@@ -101,7 +101,7 @@ type LoginInfo struct {
 	OwnCerts string `json:"own_certs,omitempty"` // SHA-256, in hex, of each certificate of the user's that this node's Postgres may present
 
 	Verdict   clientauth.Verdict   `json:"verdict,omitempty"`
-	TrustLost bool                 `json:"trust_lost,omitempty"` // with Admitted, in place of the verdict that older gateways do not know
+	TrustLost bool                 `json:"trust_lost,omitempty"` // with Admitted, in place of a verdict that 0.4.0 does not expect
 	Screening clientauth.Screening `json:"screening,omitzero"`
 
 	WAL      *WALProgress    `json:"wal,omitempty"`
@@ -122,11 +122,8 @@ type LinkRequest struct {
 	// is announced, because on a busy machine an answer to the announcement may come too late.
 	Unprepared bool `json:"unprepared,omitempty"`
 	// Pending comes with Self: the sessions that have yet to log in at the next primary, or to leave this standby.
-	Pending pendingMoves `json:"pending,omitzero"`
-	// KnowsClients comes with Self: the gateway obeys RequiresHBA, and answers Find.
-	KnowsClients bool `json:"knows_clients,omitempty"`
-	// GuardsTrust comes with KnowsClients: the gateway lets no client gain by a trust rule for its own address.
-	GuardsTrust bool `json:"guards_trust,omitempty"`
+	Pending         pendingMoves `json:"pending,omitzero"`
+	gatewayBaseline              // comes with Self
 	// KnowsTunnels comes with Self: the gateway obeys NodeUpdate.Tunnel.
 	KnowsTunnels bool `json:"knows_tunnels,omitempty"`
 
@@ -136,6 +133,31 @@ type LinkRequest struct {
 	Found *clientLookup `json:"found,omitempty"` // likewise
 	Vouch *vouch        `json:"vouch,omitempty"` // likewise; promises to keep a spare silent until this node serves
 }
+
+// nodeBaseline and gatewayBaseline are what every release announces from cluster.OldestPeer on. The link has no version, so
+// an older one is known by lacking a part of them. 0.4.0 still reads each field.
+type (
+	nodeBaseline struct {
+		ChecksHBA   bool `json:"checks_hba,omitempty"`   // LoginLookup.Check is served
+		Screens     bool `json:"screens,omitempty"`      // LoginLookup.Screen is served
+		AdmitsProbe bool `json:"admits_probe,omitempty"` // its pg_hba.conf has clientauth.ProbeRule
+	}
+	gatewayBaseline struct {
+		KnowsClients bool `json:"knows_clients,omitempty"` // it obeys RequiresHBA, and answers Find
+		GuardsTrust  bool `json:"guards_trust,omitempty"`  // it lets no client gain by a trust rule for its own address
+	}
+)
+
+var (
+	supportedNode    = nodeBaseline{ChecksHBA: true, Screens: true, AdmitsProbe: true}
+	supportedGateway = gatewayBaseline{KnowsClients: true, GuardsTrust: true}
+)
+
+// The values of NodeUpdate.Shut for an older release at either end.
+const (
+	nodeTooOld    = "the node is older than " + cluster.OldestPeer + ": update all nodes together, or nodes and gateways to " + cluster.OldestPeer + " first"
+	gatewayTooOld = "the gateway is older than " + cluster.OldestPeer + ": update it"
+)
 
 const (
 	heartbeatInterval = 500 * time.Millisecond // in both directions

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -57,7 +56,7 @@ func (h *NodeServer) FindClient(ctx context.Context, b clientauth.Backend) (neti
 	var asked []*linkedGateway
 	h.mu.Lock()
 	for l := range h.links {
-		if cmp.Or(l.alias, remoteAddress(l.conn).Addr()) == b.From.Addr().Unmap() {
+		if l.supported.Load() && cmp.Or(l.alias, remoteAddress(l.conn).Addr()) == b.From.Addr().Unmap() {
 			asked = append(asked, l)
 		}
 	}
@@ -84,9 +83,6 @@ func (h *NodeServer) FindClient(ctx context.Context, b clientauth.Backend) (neti
 }
 
 func (l *linkedGateway) findClient(ctx context.Context, b clientauth.Backend) (clientLookup, error) {
-	if !l.knowsClients.Load() { // it would take the question for an update
-		return clientLookup{}, errors.New("it runs an older version: update it")
-	}
 	err := writeLine(l.conn, NodeUpdate{Find: &clientLookup{Backend: b}})
 	for err == nil {
 		select {

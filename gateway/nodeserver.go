@@ -47,8 +47,8 @@ const maxGateways = 256
 
 // NodeServer is the node's end of the links to gateways. Set its exported fields before calling Serve.
 type NodeServer struct {
-	// Shut returns why a gateway at this address must not route clients here, or "". If nil, all may. Under RequireCheck,
-	// that concerns only gateways which are too old to guard a trusted address.
+	// Shut returns why a gateway at this address must not route clients here, or "". If nil, all may. RequireCheck
+	// overrules it.
 	Shut func(context.Context, netip.Addr) string
 	// Nodes returns all known nodes, including this one. If nil, gateways use their own lists.
 	Nodes func() []Node
@@ -56,24 +56,22 @@ type NodeServer struct {
 	Volumes func() (own cluster.Incarnation, removed []cluster.Incarnation)
 	// Login looks up a role's credentials. If nil, gateways do not keep sessions.
 	Login func(ctx context.Context, user string) (LoginInfo, error)
-	// Check applies pg_hba.conf to a gateway's client. If nil, gateways that want that refuse their clients.
+	// Check applies pg_hba.conf to a gateway's client.
 	Check func(context.Context, clientauth.Request) (clientauth.Verdict, error)
-	// RequireCheck makes every gateway use Check, and blocks those that are too old for it.
+	// RequireCheck makes every gateway use Check.
 	RequireCheck bool
-	// AdmitsProbe lets gateways begin logins, to check their way to this node. Its pg_hba.conf must have the rule for that.
-	AdmitsProbe bool
 	// DirectPort, if set, is the real port of a Postgres whose service names a published one.
 	DirectPort int
 	// Enter, if set, lets a gateway's address into Postgres until leave is called, when its link has ended. With a valid alias,
 	// that gateway has to use tunnels, which Postgres sees there.
 	Enter func(ctx context.Context, from netip.Addr, knowsTunnels bool) (alias netip.Addr, leave func())
-	// Screen, if set, keeps the replication role from logging in on a relayed connection.
+	// Screen keeps the replication role from logging in on a relayed connection.
 	Screen func(context.Context, clientauth.Screen) (clientauth.Screening, error)
 
 	// Open, if set, is called when the number of open transactions in kept sessions changes. A gateway that has yet
 	// to prepare its sessions for a switchover counts as one.
 	Open func(int)
-	// Replicated returns the positions of WALProgress. If nil, gateways cannot confirm a cancelled commit.
+	// Replicated returns the positions of WALProgress. It is set together with Login.
 	Replicated func(context.Context) (flushed, replicated cluster.LSN, err error)
 	// Guard, if set, helps gateways to keep commits from being seen or reported before they are replicated.
 	Guard commitGuard
@@ -133,10 +131,10 @@ type linkedGateway struct {
 	pending   atomic.Pointer[pendingMoves]
 
 	conn         net.Conn
-	introduced   chan struct{} // signalled once knowsClients is set
-	knowsClients atomic.Bool   // see LinkRequest
-	guardsTrust  atomic.Bool   // likewise
-	knowsTunnels atomic.Bool   // likewise
+	since        time.Time
+	introduced   chan struct{} // signalled once supported and knowsTunnels have their values
+	supported    atomic.Bool   // the gateway has announced supportedGateway
+	knowsTunnels atomic.Bool   // see LinkRequest
 	found        chan clientLookup
 	alias        netip.Addr // see NodeServer.Enter; guarded by NodeServer.mu
 }
@@ -159,7 +157,7 @@ func (h *NodeServer) Changed() {
 func (h *NodeServer) Serve(ctx context.Context, c *tls.Conn) {
 	h.limit.Add(c.NetConn())
 	defer h.limit.Remove(c.NetConn())
-	l := &linkedGateway{due: make(chan struct{}, 1), conn: c, introduced: make(chan struct{}, 1), found: make(chan clientLookup, 2)}
+	l := &linkedGateway{due: make(chan struct{}, 1), conn: c, since: time.Now(), introduced: make(chan struct{}, 1), found: make(chan clientLookup, 2)}
 	h.mu.Lock()
 	h.links[l] = true
 	h.mu.Unlock()
@@ -213,12 +211,13 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 	}
 	from := at.Addr().Unmap().WithZone("")
 	go func() { cancel(h.readMessages(ctx, c, l, from)) }()
-	if h.RequireCheck || h.Enter != nil { // the first update depends on whether the gateway is too old
-		select {
-		case <-l.introduced:
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
+	select { // the first update depends on the gateway's version
+	case <-l.introduced:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	if !l.supported.Load() {
+		h.log.Warn("gateway is refused", "address", from.String(), "reason", gatewayTooOld)
 	}
 	tunnel, leave := h.enter(ctx, l, from)
 	defer leave()
@@ -227,8 +226,7 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 	heartbeat := h.Pulse.After(heartbeatInterval)
 	for heartbeatDue := true; ; {
 		// Read the probe first, so that the sample is newer than it.
-		n := NodeUpdate{Answer: l.lastProbe.Load(), Logins: h.Login != nil, Cancels: h.takeCancels(l), ChecksHBA: h.Check != nil, RequiresHBA: h.RequireCheck}
-		n.Screens, n.AdmitsProbe = h.Screen != nil, h.AdmitsProbe
+		n := NodeUpdate{Answer: l.lastProbe.Load(), Logins: h.Login != nil, Cancels: h.takeCancels(l), RequiresHBA: h.RequireCheck, nodeBaseline: supportedNode}
 		n.Direct, n.Tunnel = direct, tunnel
 		n.Moves, n.KeepsReaders = h.Moves != nil, h.Moves != nil && h.Moves.KeepsReaders()
 		n.ReaderLogins = h.ReaderLogins != nil && h.ReaderLogins()
@@ -262,7 +260,7 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 
 // enter lets a gateway into Postgres, and reports whether that has to be through tunnels.
 func (h *NodeServer) enter(ctx context.Context, l *linkedGateway, from netip.Addr) (tunnel bool, leave func()) {
-	if h.Enter == nil {
+	if h.Enter == nil || !l.supported.Load() {
 		return false, func() {}
 	}
 	alias, leave := h.Enter(ctx, from, l.knowsTunnels.Load())
@@ -288,21 +286,15 @@ func (h *NodeServer) addMembers(n *NodeUpdate, sent nodeReport) nodeReport {
 }
 
 // blockedReason returns why a gateway must not route clients here, or "".
-//
-// Postgres sees all of a gateway's clients at its address, so a trust rule for that would admit them all. A gateway
-// with knowsClients can apply pg_hba.conf to each client's own address, and one with guardsTrust also lets no client
-// gain by such a rule.
 func (h *NodeServer) blockedReason(ctx context.Context, l *linkedGateway, from netip.Addr) string {
-	why := ""
-	if h.Shut != nil { // for every gateway, because the node follows its rules by these calls
-		why = h.Shut(ctx, from)
+	if !l.supported.Load() {
+		return gatewayTooOld
 	}
-	switch {
-	case !h.RequireCheck:
-		return why
-	case !l.knowsClients.Load():
-		return "the node has PGQUORUM_GATEWAY_HBA=on, and this gateway is too old to apply pg_hba.conf to its clients: update the gateway"
-	case l.guardsTrust.Load():
+	if h.Shut == nil {
+		return ""
+	}
+	why := h.Shut(ctx, from) // for every gateway, because the node follows its rules by these calls
+	if h.RequireCheck {      // no client gains by a trust rule for the gateway's address then
 		return ""
 	}
 	return why
@@ -341,25 +333,13 @@ func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGate
 			}
 			return
 		}
-		if q.KnowsClients {
-			l.guardsTrust.Store(q.GuardsTrust)
+		if q.gatewayBaseline == supportedGateway {
 			l.knowsTunnels.Store(q.KnowsTunnels)
-			l.knowsClients.Store(true)
+			l.supported.Store(true)
 		}
 		notify(l.introduced)
-		// Self is the gateway's statistics. A switchover waits for its open transactions, and for its pending sessions:
-		// those that have yet to log in at the target or to leave it.
 		if q.Self != nil && size <= maxStatsBytes && len(q.Self.Ports) <= maxStatsPorts {
-			q.Self.Address, q.Self.HBA = from.String(), q.Self.HBA || h.RequireCheck
-			l.stats.Store(q.Self)
-			open := q.Self.Open
-			if q.Unprepared {
-				open = max(open, 1)
-			}
-			l.open.Store(int64(open))
-			l.pending.Store(new(q.Pending))
-			h.reportOpenTransactions()
-			h.reportPending()
+			h.recordStats(l, q, from)
 		}
 		// A CancelRequest may arrive at another gateway than its session's, so the node passes it on to the others.
 		h.relayCancel(l, q.Cancel)
@@ -368,6 +348,24 @@ func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGate
 			time.Sleep(minPollInterval) // rate limit
 		}
 	})
+}
+
+// recordStats takes a gateway's statistics. A switchover waits for its open transactions, and for its pending sessions: those
+// that have yet to log in at the target or to leave it.
+func (h *NodeServer) recordStats(l *linkedGateway, q LinkRequest, from netip.Addr) {
+	q.Self.Address, q.Self.HBA = from.String(), q.Self.HBA || h.RequireCheck
+	if !l.supported.Load() { // it does not report that its clients fail, which the status has to show
+		q.Self.Path = view.GatewayPath{Failure: gatewayTooOld, FailingMS: time.Since(l.since).Milliseconds()}
+	}
+	l.stats.Store(q.Self)
+	open := q.Self.Open
+	if q.Unprepared {
+		open = max(open, 1)
+	}
+	l.open.Store(int64(open))
+	l.pending.Store(new(q.Pending))
+	h.reportOpenTransactions()
+	h.reportPending()
 }
 
 // lineDelay is the least time from one line of a link to the next, so that the CPU share of all links together is bounded.
@@ -385,10 +383,10 @@ func (h *NodeServer) lookupLogin(ctx context.Context, r LoginLookup, from netip.
 	ctx, cancel := context.WithTimeout(ctx, reauthTimeout)
 	defer cancel()
 	switch {
-	case r.Check != nil && h.Check != nil:
+	case r.Check != nil:
 		r.Check.Gateway = from
 		a, err = h.lookupVerdict(ctx, *r.Check)
-	case r.Screen != nil && h.Screen != nil:
+	case r.Screen != nil:
 		a.Screening, err = h.Screen(ctx, *r.Screen)
 	case r.Stamp && h.Moves != nil:
 		a, err = h.lookupStamp(ctx, r.Room)
@@ -398,7 +396,7 @@ func (h *NodeServer) lookupLogin(ctx context.Context, r LoginLookup, from netip.
 		a.Stamp, err = h.lookupCatalogStamp(ctx, r.Catalog.Database)
 	case r.Commits != nil:
 		a.Commits, err = h.lookupCommits(ctx, r.Commits)
-	case r.WAL:
+	case r.WAL && h.Replicated != nil:
 		a, err = h.lookupWALProgress(ctx, r.Guard)
 	case h.Login != nil:
 		a, err = h.Login(ctx, r.User)

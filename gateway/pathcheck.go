@@ -100,20 +100,17 @@ func (g *Gateway) checkPath(ctx context.Context, before uint64) (logins uint64, 
 	g.mu.Lock()
 	to, hasPrimary := g.m.primary()
 	isBlocked := g.m.blockedReason() != ""
-	l := g.links[to.Link]
 	isNewPrimary := g.path.server != "" && g.path.server != to.Node
 	g.mu.Unlock()
 
 	failure, unreachable := "", cluster.NodeName("")
 	switch {
-	// A client has logged in, which proves the path. Otherwise l, the link to the primary's node, tells whether its
-	// pg_hba.conf has the rule for the gateway's trial login.
-	case logins != before:
+	case logins != before: // a client has logged in, which proves the path
 	case !hasPrimary && isBlocked:
 		failure = g.noServerMessage(ctx, reasonBlocked)
 	case !hasPrimary:
 		failure = g.foundNoServer(reasonNoPrimary)
-	case l != nil && l.admitsProbe.Load(): // an older node would log a failed login
+	default:
 		failure, unreachable = g.beginLoginAt(ctx, to)
 	}
 	// Logins that have waited during another failure, or for another primary, say nothing about the time after it.

@@ -19,8 +19,7 @@ func TestPathCheck(t *testing.T) {
 	l, opt := labNodes(t, testTimeout)
 	var refuses atomic.Bool
 	var probes atomic.Int64
-	postgres := listen(t)
-	go acceptEach(postgres, func(c net.Conn) {
+	answerLogin := func(c net.Conn) {
 		backend := pgproto3.NewBackend(c, c)
 		if _, err := backend.ReceiveStartupMessage(); err != nil {
 			return
@@ -32,8 +31,11 @@ func TestPathCheck(t *testing.T) {
 			backend.Send(&pgproto3.AuthenticationSASL{AuthMechanisms: []string{"SCRAM-SHA-256"}})
 		}
 		_ = backend.Flush()
-	})
-	l.a.port, l.a.server.AdmitsProbe = portOf(postgres), true
+	}
+	postgres, next := listen(t), listen(t)
+	go acceptEach(postgres, answerLogin)
+	go acceptEach(next, answerLogin)
+	l.a.port, l.b.port = portOf(postgres), portOf(next)
 	l.run(opt)
 	check := func(logins uint64, want string) view.GatewayPath {
 		t.Helper()
@@ -46,13 +48,7 @@ func TestPathCheck(t *testing.T) {
 	}
 	check(0, "no primary")
 
-	l.b.publish(view.Service{Cluster: "c", Epoch: 1, Writes: true})
-	l.a.publish(view.Service{Cluster: "c", Epoch: 1})
-	l.waitPrimary("b")
-	if check(0, ""); l.b.conns.Load() != 0 {
-		t.Error("a node without the rule for the probe has got one")
-	}
-
+	l.b.publish(view.Service{Cluster: "c", Epoch: 2})
 	l.a.publish(view.Service{Cluster: "c", Epoch: 2, Writes: true})
 	l.waitPrimary("a")
 	check(0, "")
@@ -82,6 +78,7 @@ func TestPathCheck(t *testing.T) {
 		t.Errorf("%d probes", probes.Load())
 	}
 
+	refuses.Store(false)
 	l.g.logins.awaitCluster(&clientSession{port: ToPrimary}, time.Now().Add(-time.Minute))
 	if got := check(0, "the server completes none"); got.FailingMS < time.Minute.Milliseconds() || got.Unreachable != "" {
 		t.Errorf("a login that has hung for a minute gives %+v", got)

@@ -4,7 +4,6 @@ package gateway
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -110,9 +109,6 @@ func (h *heldResponse) await(ctx context.Context) bool {
 	for time.Now().Before(h.deadline) {
 		now, err := g.askWALProgress(ctx, h.to.Node, h.request)
 		switch {
-		case errors.Is(err, errNoWALProgress): // an older node can confirm nothing, so only a cancelled commit fails
-			g.exposure.withdraw(h.exposed)
-			return h.doubt != pgsession.Cancelled
 		case g.isObsolete(h.to):
 			return false
 		case err == nil && now.Epoch == h.to.epoch && h.reaches(now):

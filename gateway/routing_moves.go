@@ -48,7 +48,7 @@ func (t *routingTable) keepsReaders(ownCertificate bool) (yes bool) {
 	return yes
 }
 
-// lagsBeyond reports whether a standby's data may be older than limit. Older nodes and standby clusters do not tell.
+// lagsBeyond reports whether a standby's data may be older than limit. Standby clusters do not tell.
 //
 // LagS is the age of the data in seconds, and negative if the standby does not know it.
 func (t *routingTable) lagsBeyond(to Target, limit time.Duration) bool {

@@ -24,9 +24,9 @@ func (g *Gateway) screenLogin(ctx context.Context, s *proxyConn, slot *loginSlot
 	l := g.links[s.to.Link]
 	g.mu.Unlock()
 	// l is the link, the gateway's control connection to the server's node. Without one nothing can be screened, and
-	// the client is dropped. A node that does not offer screening has its responses relayed unchecked.
-	if l == nil || !l.screens.Load() {
-		return l != nil
+	// the client is dropped.
+	if l == nil {
+		return false
 	}
 	server := streamOf(s.server)
 	// NeedsLogin lets one response pass, and Admitted all further ones.

@@ -157,9 +157,9 @@ func TestFailoverToTrust(t *testing.T) {
 	}
 }
 
-// TestTrustBlocksUnguardedGateway: only a node that has every login checked lifts its block, and only for a gateway that guards trust.
+// TestTrustBlocksUnguardedGateway: only a node that has every login checked lifts its block.
 func TestTrustBlocksUnguardedGateway(t *testing.T) {
-	for _, c := range []struct{ required, guards, blocked bool }{{true, true, false}, {true, false, true}, {false, true, true}} {
+	for _, c := range []struct{ required, blocked bool }{{true, false}, {false, true}} {
 		l, opt := labNodes(t, testTimeout)
 		trustGateway(l.a, clientauth.Admitted)
 		l.a.server.RequireCheck = c.required
@@ -167,7 +167,7 @@ func TestTrustBlocksUnguardedGateway(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = writeLine(link, LinkRequest{Ask: 1, KnowsClients: true, GuardsTrust: c.guards})
+		err = writeLine(link, LinkRequest{Ask: 1, gatewayBaseline: supportedGateway})
 		var update NodeUpdate
 		for lines := json.NewDecoder(link); err == nil && update.Answer == 0; {
 			update = NodeUpdate{}

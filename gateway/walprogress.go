@@ -55,13 +55,8 @@ type commitGuard interface {
 	RaiseSyncCommit(context.Context) error
 }
 
-var errNoWALProgress = errors.New("the node's version does not report its replication")
-
 // lookupWALProgress is the node's side of askWALProgress. r may be nil.
 func (h *NodeServer) lookupWALProgress(ctx context.Context, r *guardRequest) (LoginInfo, error) {
-	if h.Replicated == nil {
-		return LoginInfo{}, nil
-	}
 	var p WALProgress
 	var err error
 	if r != nil && h.Guard != nil {
@@ -160,7 +155,7 @@ func (g *Gateway) askWALProgress(ctx context.Context, node cluster.NodeName, r g
 	case a.Error != "":
 		return WALProgress{}, errors.New(a.Error)
 	case a.WAL == nil:
-		return WALProgress{}, errNoWALProgress
+		return WALProgress{}, errors.New("the node's answer has no WAL positions")
 	default:
 		return *a.WAL, nil
 	}

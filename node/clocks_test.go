@@ -14,7 +14,7 @@ func TestPeerClocks(t *testing.T) {
 		delay, want time.Duration
 	}{
 		"a slow link or a pause": {at, time.Hour, 0},
-		"an older version":       {time.UnixMilli(0), 0, 0},
+		"no time":                {time.UnixMilli(0), 0, 0},
 		"slightly ahead":         {at.Add(maxClockLead), 0, 0},
 		"far ahead":              {at.Add(time.Minute), time.Second, 59 * time.Second},
 	} {

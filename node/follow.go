@@ -46,9 +46,6 @@ type standbyCluster struct {
 func (s *standbyCluster) state() *cluster.State {
 	state := &cluster.State{Level: cluster.Level, ConfigVersions: s.config.Versions()}
 	for _, o := range s.offers {
-		if o.Level < cluster.LevelDemote { // its program is too old, and would answer no request
-			state.Level, o.Level = 0, 0
-		}
 		state.Members = append(state.Members, cluster.Member{Inc: o.Inc, Name: o.Name, Witness: o.Follow == nil, Program: o.Program})
 	}
 	return state

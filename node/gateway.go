@@ -148,7 +148,7 @@ func (n *node) gatewayTrustProblem(ctx context.Context, from netip.Addr) string 
 		rule = strings.ToValidUTF8(rule[:maxRuleLength], "") + "..."
 	}
 	return fmt.Sprintf("any client that reaches the gateway could log in without a password, because this line of the node's pg_hba.conf lets "+
-		"the gateway's address %s in, but not everybody: %s. Set PGQUORUM_GATEWAY_HBA=on on the nodes and update the gateway, "+
+		"the gateway's address %s in, but not everybody: %s. Set PGQUORUM_GATEWAY_HBA=on on the nodes, "+
 		"or put this line before it: host all,replication all %s scram-sha-256",
 		from, rule, netip.PrefixFrom(from, from.BitLen()))
 }

@@ -39,6 +39,14 @@ func (n *node) hello() transport.Hello {
 	}
 }
 
+// acceptPeer refuses an old release before anything in its Hello takes effect (PROTOCOL 2.5.e).
+func (n *node) acceptPeer(h transport.Hello) error {
+	if err := h.CheckPeer(h.Name); err != nil {
+		return err
+	}
+	return n.acceptLink(h)
+}
+
 // acceptLink rejects links from other clusters and from superseded boots (PROTOCOL 1.13).
 func (n *node) acceptLink(h transport.Hello) error {
 	if err := n.mount.checkPeer(h); err != nil {

@@ -220,7 +220,7 @@ func (k *links) HelloChanged(e transport.HelloChanged) { k.recordLink(e.Peer, e.
 
 // recordLink tells the agent of a link that is up. more is 1 for a new one, and 0 if only the peer's Hello has changed.
 func (k *links) recordLink(h transport.Hello, dialled bool, more int) {
-	up := agent.LinkUp{Inc: h.Node, Name: h.Name, Boot: h.Boot, Out: dialled, HeldTwice: h.HeldTwice, Level: h.Level}
+	up := agent.LinkUp{Inc: h.Node, Name: h.Name, Boot: h.Boot, Out: dialled, HeldTwice: h.HeldTwice}
 	if dialled {
 		up.Host = k.address(h)
 	}

@@ -220,7 +220,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 	n.demotion.n = n
 	n.links, n.gateways = newLinks(n), gateway.NewNodeServer(n.service, n.log)
 	n.gateways.Shut, n.gateways.Nodes, n.gateways.Pulse = n.gatewayTrustProblem, n.links.gatewayNodes, &n.pulse
-	n.gateways.Volumes, n.gateways.AdmitsProbe = n.links.volumes, true
+	n.gateways.Volumes = n.links.volumes
 	n.gateways.Screen, n.gateways.ClientTCP = gatewayClients{n}.screen, gatewayClients{n}.tcpSettings
 	if n.opt.Config.AdvertisePort != 0 {
 		n.gateways.DirectPort = n.opt.Config.ServerPort()
@@ -360,7 +360,7 @@ func (n *node) prepare(ctx context.Context) error {
 	n.links.openBook()
 	tr, err := transport.New(transport.Options{
 		Self: o.Agent.Name, Listen: net.JoinHostPort(o.Config.Listen, strconv.Itoa(o.Config.Self.Port)), Peers: n.links.peers,
-		ServerTLS: server, CurrentClientTLS: own.clientTLS, Hello: n.hello, Accept: n.acceptLink,
+		ServerTLS: server, CurrentClientTLS: own.clientTLS, Hello: n.hello, Accept: n.acceptPeer,
 		Handler: n.links, Mismatch: n.links.mismatch, Holder: holder, Guest: n.announceFormat1(server), Logger: n.log,
 		Doubt: n.currentDoubt, Pulse: &n.pulse, OtherAddresses: n.links.otherAddresses, Divert: n.tunnels.diversions(),
 	})

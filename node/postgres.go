@@ -206,7 +206,6 @@ type pgMaintenance interface {
 	ReturnBorrowedRole(ctx context.Context) error
 	RefreshHBA() (changed bool, err error)
 	CheckLogins(ctx context.Context) (why string, admitsNobody bool, err error)
-	AlterSystemDigest() []string
 	BlockingSetting() (why string)
 	UndoOverrides(ctx context.Context) ([]guc.Setting, error)
 	CompareVersions(ctx context.Context, job indexcheck.Job, progress func(string)) (versions.Findings, indexcheck.Result, error)

@@ -21,7 +21,7 @@ func (n *node) startStoreService() {
 		case n.links.loop() == nil || s == nil:
 			return operator.ErrNotFormed.Error()
 		case s.Level < cluster.LevelStore:
-			return "some nodes run an older version, which does not know the store: update them first"
+			return s.RequireLevel(cluster.LevelStore).Error()
 		case !n.hasLeader.Load():
 			return "no majority of the nodes is reachable"
 		}

@@ -25,7 +25,6 @@ func (s *localServer) maintain(ctx context.Context, t agent.Task) (agent.Result,
 	// Barred is why other nodes could not follow this one. The first reason found is reported.
 	r := agent.Result{Barred: s.pg.BlockingSetting()}
 	if st := s.n.fsm.State(); st == nil || st.Config().Version == 0 { // later, ConfigStatus has the differences
-		r.Altered = s.pg.AlterSystemDigest()
 	}
 	var err, checkErr, raiseErr error
 	r.Problems, checkErr = s.pg.Problems(ctx, t.Primary) // first: they may make the next steps fail

@@ -19,7 +19,6 @@ func (*badHBAPG) CheckLogins(context.Context) (string, bool, error)        { ret
 func (*badHBAPG) BlockingSetting() string                                  { return "" }
 func (*badHBAPG) RefreshHBA() (bool, error)                                { return false, nil }
 func (*badHBAPG) Problems(context.Context, bool) (cluster.Problems, error) { return nil, nil }
-func (*badHBAPG) AlterSystemDigest() []string                              { return nil }
 func (*badHBAPG) UndoOverrides(context.Context) ([]guc.Setting, error)     { return nil, nil }
 func (*badHBAPG) EnsureSlots(context.Context, []cluster.SlotTarget) ([]cluster.RetainedWAL, error) {
 	return nil, nil

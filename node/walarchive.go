@@ -63,7 +63,7 @@ func (s *localServer) maintainWALArchive(ctx context.Context) {
 			quietSince = time.Now()
 			s.n.log.Warn("the archive of archive_command may have gaps", "err", err)
 		}
-		if seen := (agent.ArchivedSeen{Archived: r.Archived, Trouble: r.Trouble}); !reflect.DeepEqual(seen, reported) {
+		if seen := (agent.ArchivedSeen{Archived: r.Archived, Incomplete: r.Incomplete}); !reflect.DeepEqual(seen, reported) {
 			reported = seen
 			s.n.loop.Post(reported)
 		}

@@ -31,19 +31,19 @@ func (p *Postgres) CollationMismatch(ctx context.Context, dir string) (string, e
 
 // MissingLibraries names the shared_preload_libraries of a data directory that this image lacks, or returns "".
 func (p *Postgres) MissingLibraries(dir string) string {
-	return p.missingLibraries(p.config.SettingsIn(dir))
+	return p.findLibraries(p.config.SettingsIn(dir)).Problem()
 }
 
-func (p *Postgres) missingLibraries(set map[string]string) string {
+func (p *Postgres) findLibraries(set map[string]string) hacleanup.Preloads {
 	_, programs, err := p.findProgram("postgres")
 	if err != nil {
-		return ""
+		return hacleanup.Preloads{}
 	}
 	lib := kit.LibDir(programs.Bin)
 	if lib == "" || set["dynamic_library_path"] != "" { // Postgres itself will report it
-		return ""
+		return hacleanup.Preloads{}
 	}
-	return hacleanup.MissingLibraries(set["shared_preload_libraries"], func(name string) bool { return fsinfo.Resolves(filepath.Join(lib, name+".so")) })
+	return hacleanup.FindLibraries(set["shared_preload_libraries"], func(name string) bool { return fsinfo.Resolves(filepath.Join(lib, name+".so")) })
 }
 
 // compareLimit bounds the comparison of versions. Checking indexes may take much longer.

@@ -52,9 +52,6 @@ func (p *Postgres) CheckConfig(ctx context.Context, edits cluster.ConfigEdits) e
 // DescribeConfig returns this node's configuration, with values.
 func (p *Postgres) DescribeConfig() cluster.NodeConfig { return p.config.Describe() }
 
-// AlterSystemDigest lists what ALTER SYSTEM has set on this node, for cluster.Status.
-func (p *Postgres) AlterSystemDigest() []string { return p.config.AlterSystemDigest() }
-
 // UndoOverrides resets managed settings that were changed by ALTER SYSTEM, and returns them.
 func (p *Postgres) UndoOverrides(ctx context.Context) ([]guc.Setting, error) {
 	return p.config.UndoOverrides(ctx)

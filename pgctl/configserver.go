@@ -44,8 +44,8 @@ func (c configServer) Unopened() bool                    { return c.p.isUnopened
 func (c configServer) SignalReload() error               { return c.p.signalReload() }
 func (c configServer) Gate() (*gate.Gate, int, error)    { return c.p.runningGate() }
 func (c configServer) PinnedSettings() map[string]string { return c.p.sessionSettings() }
-func (c configServer) MissingLibraries(set map[string]string) string {
-	return c.p.missingLibraries(set)
+func (c configServer) MissingLibraries(set map[string]string) []string {
+	return c.p.findLibraries(set).Missing
 }
 
 func (c configServer) State() (_ pgconfig.Postmaster, started, stopping bool) {

@@ -40,7 +40,7 @@ func (p *Postgres) SurveyImage(ctx context.Context, of pgremote.Survey) (pgremot
 	}
 	if lib := kit.LibDir(p.opt.BinDir); lib != "" {
 		preload := cmp.Or(p.config.UserSettings()["shared_preload_libraries"], of.Libraries)
-		here.MissingLibraries = hacleanup.MissingLibraries(preload, func(name string) bool { return fsinfo.Resolves(filepath.Join(lib, name+".so")) })
+		here.MissingLibraries = hacleanup.FindLibraries(preload, func(name string) bool { return fsinfo.Resolves(filepath.Join(lib, name+".so")) }).Problem()
 	}
 	var script strings.Builder
 	script.WriteString("SELECT 'pgquorum extension ' || name FROM pg_available_extensions\n")

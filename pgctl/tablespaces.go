@@ -55,11 +55,11 @@ func (p *Postgres) WatchTablespaces(ctx context.Context, report func(tablespace.
 		}
 		if err := p.prepareTablespaces(fsinfo.HasEntry(p.dataFile("standby.signal"))); err != nil {
 			// Unfit means that a standby must not run with these directories.
-			report(tablespace.Inspection{Trouble: err.Error(), Unfit: true}, nil)
+			report(tablespace.Inspection{Defect: err.Error(), Unfit: true}, nil)
 			return
 		}
 		gone, err := p.tablespaces.Missing(p.pending.get)
-		report(tablespace.Inspection{Trouble: gone}, err)
+		report(tablespace.Inspection{Defect: gone}, err)
 	})
 }
 

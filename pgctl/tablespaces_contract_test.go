@@ -45,7 +45,7 @@ func TestContractTablespaces(t *testing.T) {
 	w.tablespace(a, "two=2")
 	w.inspectTablespaces(a)
 	w.waitFor("the standby must stop", func() bool { return w.inspectTablespaces(b).Unfit })
-	if seen := w.inspectTablespaces(b); !strings.Contains(seen.Trouble, "a uses the same directory "+two) {
+	if seen := w.inspectTablespaces(b); !strings.Contains(seen.Defect, "a uses the same directory "+two) {
 		t.Errorf("%+v", seen)
 	}
 	w.must(b.Kill())

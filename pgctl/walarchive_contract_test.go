@@ -125,7 +125,7 @@ func (a *archiveCluster) awaitComplete() {
 		s, err := archiveServer{a.nodes[0].Postgres}.State(a.ctx)
 		r := a.reports[a.nodes[0]]
 		if time.Now().After(deadline) {
-			return false, errors.New("the archive stays incomplete: last failed " + s.Stats.Failed + "; " + r.Trouble)
+			return false, errors.New("the archive stays incomplete: last failed " + s.Stats.Failed + "; " + r.Incomplete)
 		}
 		return r.Archived.Histories == s.Flush.Timeline && s.Flush.LSN-r.Archived.Until < cluster.LSN(s.SegmentSize), err
 	}))
@@ -287,7 +287,7 @@ func TestContractArchiveOfAClone(t *testing.T) {
 				t.Fatalf("%s is not missing", unarchived)
 			}
 			a.awaitComplete()
-			if trouble := a.reports[clone].Trouble; standbys == 0 != strings.Contains(trouble, unarchived) {
+			if trouble := a.reports[clone].Incomplete; standbys == 0 != strings.Contains(trouble, unarchived) {
 				t.Errorf("trouble: %q", trouble)
 			}
 			if standbys > 0 {

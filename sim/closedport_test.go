@@ -22,7 +22,6 @@ type portWorld struct {
 
 	// gateways are the reports of the gateways, given the primary of the moment.
 	gateways []func(primary *node) view.GatewayPath
-	older    *node // runs a version that tries no ports
 	unlogged bool
 }
 
@@ -64,7 +63,7 @@ func (w *portWorld) tryPorts() {
 		}
 	}
 	for _, from := range w.nodes {
-		if from.life == nil || from.witness || from == w.older {
+		if from.life == nil || from.witness {
 			continue
 		}
 		seen := agent.PortsSeen{Gateways: gateways, Unlogged: w.unlogged}
@@ -137,7 +136,7 @@ func TestClosedPrimaryHandsOver(t *testing.T) {
 
 			w.pass(20 * time.Second)
 			next := w.serving()
-			if next == nil || w.net.closed[w.standbyOf(next).idx][next.idx] || !w.check.newest.BeganByHandover(w.epoch+1, cluster.WasUnreachable) {
+			if next == nil || w.net.closed[w.standbyOf(next).idx][next.idx] || w.check.newest.ResignationBefore(w.epoch+1) != cluster.ResignationUnreachable {
 				t.Fatalf("no node with an open port has taken over\n%s", w.Summary())
 			}
 			healthy(t, w.World, 30*time.Second)
@@ -187,8 +186,6 @@ func TestClosedPrimaryStays(t *testing.T) {
 		"an overload fills the listen queue": {problem: portIsClosed, besides: func(w *portWorld) {
 			w.net.closed[w.primary.idx][w.primary.idx] = true
 		}},
-		"an older gateway": {problem: portIsClosed, besides: addGateway(view.GatewayPath{})},
-		"an older node":    {besides: func(w *portWorld) { w.older = w.standbyOf(w.primary) }},
 		"paused": {problem: "paused", besides: func(w *portWorld) {
 			w.primary.life.post(agent.Requested{Request: cluster.Request{ID: 1, Op: cluster.OpPause}})
 		}},

@@ -79,7 +79,7 @@ func (l *damageLab) staysDamaged(n *node, why string) {
 	clones, primary := l.clones, l.serving()
 	l.pass(30 * time.Second)
 	keepsReaders := n != primary && primary.vol.pg.rotten != 0 // nowhere would they be better off
-	if said := n.life.m.Status().Trouble; !strings.Contains(said, why) || l.clones != clones || l.serving() != primary || n.life.m.Service().Reads != keepsReaders {
+	if said := n.life.m.Status().Problems.Trouble().String(); !strings.Contains(said, why) || l.clones != clones || l.serving() != primary || n.life.m.Service().Reads != keepsReaders {
 		l.t.Fatalf("%d clones, and %s says %q\n%s", l.clones-clones, n.name, said, l.Tail())
 	}
 }

@@ -110,11 +110,11 @@ func (t *network) dial(l *container, o *node) {
 		if c.closed {
 			return
 		}
-		l.post(agent.LinkUp{Inc: p.vol.inc, Name: o.name, Boot: p.boot, Out: true, Host: string(o.name), HeldTwice: true, Level: p.program.Level})
+		l.post(agent.LinkUp{Inc: p.vol.inc, Name: o.name, Boot: p.boot, Out: true, Host: string(o.name), HeldTwice: true})
 	})
 	p.after(byAgent, t.w.us(500, 3000), func() {
 		if !c.closed {
-			p.post(agent.LinkUp{Inc: l.vol.inc, Name: l.n.name, Boot: l.boot, HeldTwice: true, Level: l.program.Level})
+			p.post(agent.LinkUp{Inc: l.vol.inc, Name: l.n.name, Boot: l.boot, HeldTwice: true})
 		}
 	})
 }

@@ -170,6 +170,6 @@ func (w *World) traceNodeStates() {
 		}
 		s := n.life.m.View()
 		w.note(string(n.name), "at the end: %s %s; %s task %q epoch %d promise %d position %s known %v streaming %v trouble %q why not %q",
-			s.Rule, s.Decision, s.Local.Role, s.Local.Task, s.Local.Epoch, s.Local.Promise, s.Local.Position, s.Local.Known, s.Local.Streaming, s.Local.Trouble, s.Local.WhyNot)
+			s.Rule, s.Decision, s.Local.Role, s.Local.Task, s.Local.Epoch, s.Local.Promise, s.Local.Position, s.Local.Known, s.Local.Streaming, s.Local.Problems.Trouble(), s.Local.WhyNot)
 	}
 }

@@ -74,7 +74,7 @@ func checkOf(p cluster.Problem) string {
 
 // withProblems fails a check once for each problem of the status that belongs to it.
 func withProblems(d status.Doc, c status.Check) (all []status.Check) {
-	problems := slices.DeleteFunc(slices.Clone(d.AllProblems()), func(p cluster.Problem) bool {
+	problems := slices.DeleteFunc(slices.Clone(d.Problems), func(p cluster.Problem) bool {
 		return checkOf(p) != c.Name && d.Phase != status.PhaseFollowing // which has only one check
 	})
 	for _, p := range problems.On("") {
@@ -176,10 +176,8 @@ func checkClocks(self string, answers map[string]NodeFacts) status.Check {
 func checkVersions(d status.Doc) status.Check {
 	var silent, unchecked []string
 	for _, m := range d.Members {
-		for _, text := range m.Advice {
-			if strings.HasPrefix(text, cluster.NotCompared) {
-				unchecked = append(unchecked, m.Name+": "+text)
-			}
+		if m.NotCompared != "" {
+			unchecked = append(unchecked, m.Name+": "+m.NotCompared)
 		}
 		if m.Role != status.RoleWitness && m.State != status.StateServing && m.State != status.StateStreaming {
 			silent = append(silent, m.Name)

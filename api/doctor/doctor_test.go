@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/cluster"
 )
 
 func TestJudge(t *testing.T) {
@@ -132,12 +133,14 @@ func TestCluster(t *testing.T) {
 			d.Members[1].Differs = []string{"extension citext is not in this image"}
 		}, []string{"TROUBLE versions pg2: the image does not match the data: extension citext"}},
 		"an image that was not compared": {func(d *status.Doc, _ map[string]NodeFacts) {
-			d.Members[1].Advice = []string{"could not compare this image with the data: no answer"}
+			d.Members[1].NotCompared = "could not compare this image with the data: no answer"
 		}, []string{"unknown versions pg2: could not compare"}},
-		"a node's own trouble": {func(d *status.Doc, _ map[string]NodeFacts) { d.Members[0].Trouble = "mount a volume" }, []string{"TROUBLE nodes pg1: mount a volume"}},
-		"a clock ahead":        {change("pg3", func(a *NodeFacts) { a.At += 42_000 }), []string{"TROUBLE clocks compared with pg2, pg3 is 42s ahead"}},
-		"a clock behind":       {change("pg1", func(a *NodeFacts) { a.At -= 3000 }), []string{"TROUBLE clocks compared with pg2, pg1 is 3s behind"}},
-		"a slow answer":        {change("pg1", func(a *NodeFacts) { a.Heard = a.Heard.Add(time.Minute); a.At += 50_000 }), nil},
+		"a node's own trouble": {func(d *status.Doc, _ map[string]NodeFacts) {
+			d.Problems = cluster.Problems{{Code: "volume_ephemeral", Severity: cluster.SeverityError, Node: "pg1", Summary: "mount a volume"}}
+		}, []string{"TROUBLE nodes pg1: mount a volume"}},
+		"a clock ahead":  {change("pg3", func(a *NodeFacts) { a.At += 42_000 }), []string{"TROUBLE clocks compared with pg2, pg3 is 42s ahead"}},
+		"a clock behind": {change("pg1", func(a *NodeFacts) { a.At -= 3000 }), []string{"TROUBLE clocks compared with pg2, pg1 is 3s behind"}},
+		"a slow answer":  {change("pg1", func(a *NodeFacts) { a.Heard = a.Heard.Add(time.Minute); a.At += 50_000 }), nil},
 		"a setting": {change("pg3", func(a *NodeFacts) { a.Settings = map[string]string{"work_mem": "64MB"} }), []string{
 			"TROUBLE settings work_mem is set to 4MB on pg1, pg2, and set to 64MB on pg3: ",
 		}},
@@ -147,12 +150,14 @@ func TestCluster(t *testing.T) {
 			}
 		}, []string{"TROUBLE settings archive_command is set to one value on pg"}},
 		"another superuser": {func(_ *status.Doc, answers map[string]NodeFacts) {
-			answers["pg1"].Settings["POSTGRES_USER"], answers["pg2"].Settings["POSTGRES_USER"] = "bob", "postgres" // pg3 has an older version
-		}, []string{"TROUBLE settings POSTGRES_USER is set to bob on pg1, and set to postgres on pg2: "}},
+			answers["pg1"].Settings["POSTGRES_USER"], answers["pg2"].Settings["POSTGRES_USER"] = "bob", "postgres"
+			answers["pg3"].Settings["POSTGRES_USER"] = "postgres"
+		}, []string{"TROUBLE settings POSTGRES_USER is set to bob on pg1, and set to postgres on pg2, pg3: "}},
 		"a full disk": {change("pg3", func(a *NodeFacts) { a.Checks = []status.Check{trouble("disk", "full")} }), []string{"TROUBLE disk pg3: full"}},
 	} {
 		d, answers := threeNodes()
 		c.change(&d, answers)
+		d.SetProblems(d.Problems)
 		var got []string
 		for _, check := range Cluster(d, answers) {
 			if check.State != OK {

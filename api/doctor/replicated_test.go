@@ -32,6 +32,7 @@ func TestReplicatedSettings(t *testing.T) {
 			d.Members[i].Config = &status.MemberConfig{Version: 7}
 		}
 		change(&d, answers)
+		d.SetProblems(nil)
 		if c := withProblems(d, checkSettings(d, answers))[0]; !strings.HasPrefix(c.State+" "+c.Text, want) {
 			t.Errorf("got %+v, want %s", c, want)
 		}

@@ -116,9 +116,6 @@ func compareSettings(nodes map[string]map[string]string) status.Check {
 		for _, node := range slices.Sorted(maps.Keys(nodes)) {
 			on[nodes[node][name]] = append(on[nodes[node][name]], node)
 		}
-		if name == userVariable || name == hbaFile {
-			delete(on, "") // older versions do not report them
-		}
 		if len(on) == 1 || !names[name] {
 			continue
 		}

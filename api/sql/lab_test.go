@@ -59,7 +59,7 @@ func (n *node) Request(ctx context.Context, r cluster.Request) (cluster.Response
 	n.mu.Unlock()
 	if r.Config != nil && r.Config.Set["slow"] != "" {
 		time.Sleep(4 * initialWait) // Postgres checks the value
-		return cluster.Response{Msg: "Postgres refuses the value" + cluster.NothingDoneSuffix}, nil
+		return cluster.OutcomeRefused.Response("Postgres refuses the value"), nil
 	}
 	if r.Op == cluster.OpSwitchover && r.At == 0 && !r.Cancel {
 		select {

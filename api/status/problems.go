@@ -12,7 +12,7 @@ import (
 )
 
 // SetProblems fills in Problems with those that were reported and those that follow from the other fields, and derives
-// each member's Trouble from them.
+// each node's key "trouble" from them. That is for scripts: our own code reads Problems.
 func (d *Doc) SetProblems(reported cluster.Problems) {
 	d.Problems = append(append(cluster.Problems{}, d.clusterProblems()...), reported...)
 	add := func(node string, l cluster.Problems) {
@@ -33,25 +33,24 @@ func (d *Doc) SetProblems(reported cluster.Problems) {
 
 func (d *Doc) deriveTrouble() {
 	for i, m := range d.Members {
-		d.Members[i].Trouble = d.Problems.On(cluster.NodeName(m.Name)).Trouble().String()
+		d.Members[i].Trouble = d.ProblemsOn(m.Name).Trouble().String()
+	}
+	for i, f := range d.Followers {
+		d.Followers[i].Trouble = d.FollowFailure(f.Name).Trouble().String()
 	}
 }
 
-// AllProblems returns Problems or, for the document of an older node, what that field would hold.
-func (d Doc) AllProblems() cluster.Problems {
-	if d.Problems != nil {
-		return d.Problems
-	}
-	var reported cluster.Problems
-	for _, m := range d.Members {
-		if m.Trouble != "" {
-			reported.Add(cluster.ProblemUnclassified, cluster.SeverityError, m.Trouble, "")
-			reported[len(reported)-1].Node = cluster.NodeName(m.Name)
-		}
-	}
-	d.Members = slices.Clone(d.Members)
-	d.SetProblems(reported)
-	return d.Problems
+// ProblemsOn returns the problems of a node.
+func (d Doc) ProblemsOn(node string) cluster.Problems { return d.Problems.On(cluster.NodeName(node)) }
+
+// FollowFailure returns the problem that keeps a node of a standby cluster from following its source, if there is one.
+func (d Doc) FollowFailure(node string) cluster.Problems {
+	return d.ProblemsOn(node).With(cluster.ProblemFollowFailing)
+}
+
+// Troubled reports whether a member has a serious problem.
+func (d Doc) Troubled() bool {
+	return slices.ContainsFunc(d.Members, func(m Member) bool { return d.ProblemsOn(m.Name).Serious() })
 }
 
 // WhyNoPrimary explains why there is no primary, with the remedy if one is known.
@@ -147,7 +146,6 @@ func configProblems(m Member) (l cluster.Problems) {
 }
 
 func followerProblems(f Follower) (l cluster.Problems) {
-	l.Add("follow_failing", cluster.SeverityError, f.Trouble, "")
 	if f.State == string(cluster.FollowUnreachable) {
 		l.Add("follower_unreachable", cluster.SeverityError, "this node of the standby cluster is unreachable", "start it, or fix the network")
 	}

@@ -10,7 +10,6 @@ import (
 
 // RemoveDetails removes what may quote data or the value of a setting. It changes what d points to.
 func (d *Doc) RemoveDetails() {
-	d.Problems = d.AllProblems()
 	for i, p := range d.Problems {
 		d.Problems[i] = p.Public()
 	}
@@ -18,9 +17,9 @@ func (d *Doc) RemoveDetails() {
 	for i := range d.Members {
 		d.Members[i].removeDetails()
 	}
-	RemoveQuotes(&d.Lacking, &d.Refuses, &d.Forming, &d.Decision, &d.Upgrade, &d.Restore, &d.Switchover)
+	RemoveQuotes(&d.Lacking, &d.Refuses, &d.Forming, &d.Decision, &d.Upgrade, &d.Restore, &d.Progress, &d.Switchover)
 	for i := range d.Followers {
-		RemoveQuotes(&d.Followers[i].Task, &d.Followers[i].Trouble)
+		RemoveQuotes(&d.Followers[i].Task)
 		(&Member{Config: d.Followers[i].Config}).removeDetails()
 	}
 	for i := range d.Changes {
@@ -46,7 +45,7 @@ func (d *Doc) RemoveDetails() {
 func (m *Member) removeDetails() {
 	// Said is the error of a failed first initialisation.
 	m.Said, m.Advice, m.Differs = "", withoutQuotes(m.Advice), withoutQuotes(m.Differs)
-	RemoveQuotes(&m.Task, &m.WhyNot)
+	RemoveQuotes(&m.Task, &m.TaskNote, &m.NotCompared, &m.WhyNot)
 	if m.Scrub != nil {
 		m.Scrub.Damage = nil
 		RemoveQuotes(&m.Scrub.Progress, &m.Scrub.Failure)

@@ -34,9 +34,11 @@ type Doc struct {
 	Restore    string     `json:"restore,omitempty"` // Progress of a restore, or which node keeps the data from before it.
 	Update     string     `json:"update,omitempty"`  // The nodes that still run an older pgquorum version.
 
-	Problems cluster.Problems `json:"problems,omitzero"` // All that is wrong with the cluster and its reachable nodes. Absent up to 0.2.0.
+	Progress string `json:"progress,omitempty"` // How far an upgrade or a restore is. Absent unless one is under way.
 
-	Redundancy string `json:"redundancy,omitempty"`        // yes, no, or unknown while it would rest on a stale check. Absent outside a cluster, and up to 0.2.0.
+	Problems cluster.Problems `json:"problems,omitzero"` // All that is wrong with the cluster and its reachable nodes.
+
+	Redundancy string `json:"redundancy,omitempty"`        // yes, no, or unknown while it would rest on a stale check. Absent outside a cluster.
 	Caveat     string `json:"redundancy_caveat,omitempty"` // What the loss of a node would cost although the cluster is redundant.
 
 	ClusterName string `json:"cluster_name,omitempty"` // The Postgres setting. Absent if it is not set.
@@ -101,7 +103,7 @@ type Backups struct {
 	EncryptedSince string `json:"encrypted_since,omitempty"` // Absent unless encrypted is yes.
 	Checked        string `json:"checked,omitempty"`         // Time of the audit of the bucket that both rest on.
 
-	Requests *BackupRequests `json:"requests,omitempty"` // Absent if no backup was requested from this primary, or its version does not report it.
+	Requests *BackupRequests `json:"requests,omitempty"` // Absent if no backup was requested from this primary.
 }
 
 // BackupRequests counts the base backups that operators have requested since the primary started.
@@ -169,6 +171,9 @@ type Member struct {
 
 	UnreachableS int64 `json:"unreachable_s,omitempty"` // Seconds since it was last heard. Absent if it is reachable, or if that is unknown.
 	LinkRefused  bool  `json:"link_refused,omitempty"`  // It runs, but is unreachable because it or the answering node refuses the link.
+
+	TaskNote    string `json:"task_note,omitempty"`    // The progress of its task alone.
+	NotCompared string `json:"not_compared,omitempty"` // Why its image could not be compared with the data. Local socket only.
 
 	Config *MemberConfig `json:"config,omitempty"` // Absent if unknown.
 	Scrub  *Scrub        `json:"scrub,omitempty"`  // Absent if none is known.
@@ -279,6 +284,7 @@ type Change struct {
 	Primary  string `json:"primary"`          // Ends in " (former)" if its volume has left the cluster.
 	Before   string `json:"before,omitempty"` // The previous primary.
 	Why      string `json:"why,omitempty"`
+	Cause    string `json:"cause,omitempty"`     // The same as a code: evidence, lease_lapsed, postgres_down, no_progress, timeout, switchover, operator, recovery, upgrade, undo, restore or undo_restore. Absent if no election followed an earlier primary.
 	Down     string `json:"down,omitempty"`      // When the previous primary was last seen. Absent if unknown.
 	Served   string `json:"served,omitempty"`    // When the new primary first accepted clients. Absent if never or unknown.
 	OutageMS *int64 `json:"outage_ms,omitempty"` // The time from down to served.

@@ -57,7 +57,7 @@ func describeBackups(d status.Doc) string {
 		return "last known to reach back to " + formatTime(last.Since) + "; " + list
 	case slices.Contains(d.Risks, status.RiskNoBackups):
 		return "none; set PGQUORUM_BACKUP to be able to go back in time"
-	case d.Primary != "": // there is an archive_command, or the node is too old to tell
+	case d.Primary != "": // there is an archive_command
 		return "none by pgquorum, because PGQUORUM_BACKUP is not set"
 	}
 	return "unknown without a primary; " + list
@@ -81,10 +81,10 @@ func describeWindow(d status.Doc) string {
 	return "not known yet"
 }
 
-func backupsFail(d status.Doc) bool { return slices.ContainsFunc(d.AllProblems(), isBackupFailure) }
+func backupsFail(d status.Doc) bool { return slices.ContainsFunc(d.Problems, isBackupFailure) }
 
 func isBackupFailure(p cluster.Problem) bool {
-	return p.Serious() && strings.HasPrefix(string(p.Code), "backup_")
+	return p.Serious() && p.Code.OfBackups()
 }
 
 // formatTime keeps the seconds, because the minute alone would be too early to restore.
@@ -126,24 +126,33 @@ func describeRedundancy(d status.Doc) string {
 	case d.Redundant:
 		return "yes"
 	case d.Redundancy == "unknown":
-		return "unknown, see TROUBLE below"
-	case d.Primary == "":
-		return "no, there is no primary"
-	case SingleNode(d):
-		return "no, it is a cluster of one node"
+		return WhyNotRedundant(d)
 	}
-	return whyNotRedundant(d)
+	return "no, " + WhyNotRedundant(d)
 }
 
-// whyNotRedundant finds the most telling reason. Here data counts the standbys, and a witness is a voter without data.
-func whyNotRedundant(d status.Doc) string {
+// WhyNotRedundant finds the most telling reason why a cluster is not known to be redundant.
+func WhyNotRedundant(d status.Doc) string {
+	switch {
+	case d.Redundancy == "unknown":
+		return "unknown, see TROUBLE below"
+	case d.Primary == "":
+		return "there is no primary"
+	case SingleNode(d):
+		return "it is a cluster of one node"
+	}
+	return describeStandbys(d)
+}
+
+// describeStandbys says what the standbys and witnesses lack. Here data counts the standbys.
+func describeStandbys(d status.Doc) string {
 	streaming, data, voters := 0, 0, 0
 	for _, m := range nodes(d) {
 		if m.Role != status.RoleLearner {
 			voters++
 		}
 		if m.Role == status.RoleWitness && !m.Linked {
-			return "no, the witness " + m.Name + " is unreachable"
+			return "the witness " + m.Name + " is unreachable"
 		}
 		if m.Role != status.RolePrimary && m.Role != status.RoleWitness {
 			data++
@@ -153,17 +162,17 @@ func whyNotRedundant(d status.Doc) string {
 		}
 	}
 	if streaming == data && voters == 2 {
-		return "no, only 2 nodes vote: add a third one"
+		return "only 2 nodes vote: add a third one"
 	}
-	if streaming == data && slices.ContainsFunc(d.Members, func(m status.Member) bool { return m.Trouble != "" }) {
-		return "no, see TROUBLE below"
+	if streaming == data && d.Troubled() {
+		return "see TROUBLE below"
 	}
-	impaired := slices.ContainsFunc(d.Members, func(m status.Member) bool { return !m.Linked || m.Trouble != "" })
+	impaired := d.Troubled() || slices.ContainsFunc(d.Members, func(m status.Member) bool { return !m.Linked })
 	if d.Durability.Pending != nil && !impaired { // its standbys reconnect for that
-		return "no, the synchronous standbys are being changed"
+		return "the synchronous standbys are being changed"
 	}
 	if streaming == data && data > 0 && !impaired {
-		return "no, all standbys stream, but not all are ready for a failover"
+		return "all standbys stream, but not all are ready for a failover"
 	}
-	return fmt.Sprintf("no, %d of %d standbys stream", streaming, data)
+	return fmt.Sprintf("%d of %d standbys stream", streaming, data)
 }

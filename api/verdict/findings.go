@@ -17,7 +17,7 @@ import (
 // planned work or from a bootstrap.
 //
 // Doc.Lacking says which nodes are missing for a quorum, and Doc.WayOut what the cluster waits for an operator to do.
-// The first sentence of either is the cause, and the rest the remedy. A member's Trouble is its first serious problem.
+// The first sentence of either is the cause, and the rest the remedy.
 
 // Finding is a problem as people read it: label, text and remedy make one paragraph.
 type Finding struct {
@@ -30,6 +30,12 @@ type Finding struct {
 	gist string // for the headline
 }
 
+// outagePrefix begins the text of a finding with the code no_primary.
+const outagePrefix = "there is no primary: "
+
+// Reason is the label and the text, for a reader who knows that there is no primary.
+func (f Finding) Reason() string { return strings.TrimPrefix(f.Label+f.Text, outagePrefix) }
+
 // Alarms are the labels of some problems of the whole cluster.
 var Alarms = map[cluster.ProblemCode]string{cluster.ProblemPaused: "PAUSED", cluster.ProblemReadOnly: "READ ONLY", cluster.ProblemOneCopy: "ONE COPY"}
 
@@ -38,7 +44,7 @@ func findings(d status.Doc) []Finding {
 	if d.Phase == status.PhaseRemoved {
 		return []Finding{{Level: Error, Label: "REMOVED: ", Text: d.Forming}}
 	}
-	outage, causes := noPrimary(d), Causes(d.AllProblems())
+	outage, causes := noPrimary(d), Causes(d.Problems)
 	i := slices.IndexFunc(causes, func(c Cause) bool { return c.stopsEveryCandidate(d) })
 	// If Postgres fails on every node that could be elected, and no other reason is known, that is the outage.
 	if outage != nil && i >= 0 && d.WayOut == "" && d.Lacking == "" {
@@ -50,7 +56,7 @@ func findings(d status.Doc) []Finding {
 		outage[0], absent = withAbsentNodes(outage[0], absent), nil
 	}
 	all := slices.Concat(outage, absent, nodeFindings(d, causes), busyNodes(d))
-	for _, p := range d.AllProblems().On("") {
+	for _, p := range d.Problems.On("") {
 		if f, shown := clusterFinding(d, p, all); shown {
 			all = append(all, f)
 		}
@@ -81,13 +87,13 @@ func goesAsPlanned(d status.Doc) bool {
 }
 
 func noPrimary(d status.Doc) []Finding {
-	if len(d.AllProblems().With(cluster.ProblemNoPrimary)) == 0 || forming(d) || goesAsPlanned(d) {
+	if len(d.Problems.With(cluster.ProblemNoPrimary)) == 0 || forming(d) || goesAsPlanned(d) {
 		return nil
 	}
 	const waits = "none accepts clients yet. A failover takes seconds. If this lasts, `pgquorum status --verbose` on %s shows what the cluster waits for"
 	cause, remedy, _ := strings.Cut(cmp.Or(d.WayOut, d.Lacking, fmt.Sprintf(waits, cmp.Or(d.Leader, "another node"))), ". ")
 	return []Finding{newFinding(cluster.Problem{
-		Code: cluster.ProblemNoPrimary, Severity: cluster.SeverityCritical, Summary: "there is no primary: " + cause, Remedy: remedy,
+		Code: cluster.ProblemNoPrimary, Severity: cluster.SeverityCritical, Summary: outagePrefix + cause, Remedy: remedy,
 	})}
 }
 
@@ -103,7 +109,7 @@ func clusterFinding(d status.Doc, p cluster.Problem, others []Finding) (f Findin
 	case p.Code == cluster.ProblemNotRedundant:
 		explained := slices.ContainsFunc(others, func(o Finding) bool { return o.Code == p.Code || o.Level.rank() > Warning.rank() })
 		f.Level, f.gist = Warning, "it is not redundant"
-		f.Text = "the cluster is not redundant: " + strings.TrimPrefix(describeRedundancy(d), "no, ") + "."
+		f.Text = "the cluster is not redundant: " + WhyNotRedundant(d) + "."
 		f.Remedy = "Stop no node until `pgquorum status --wait` returns"
 		return f, !explained && !goesAsPlanned(d) && !SingleNode(d)
 	case p.Code == cluster.ProblemPaused:
@@ -128,7 +134,7 @@ func nodeFindings(d status.Doc, causes []Cause) (all []Finding) {
 		case p.Remedy != "":
 		case isBackupFailure(p):
 			p.Remedy = "Remove the cause, and check the result with `pgquorum backup --wait`"
-		case p.Code == "follow_failing":
+		case p.Code == cluster.ProblemFollowFailing:
 			p.Remedy = "Remove the cause: the node tries again by itself"
 		}
 		f := newFinding(p)
@@ -186,9 +192,9 @@ func absentNode(d status.Doc, m status.Member) Finding {
 
 // busyNodes names the nodes that report no problem, but do not replicate yet.
 func busyNodes(d status.Doc) (all []Finding) {
-	add := func(name, state, trouble string, code cluster.ProblemCode) {
+	add := func(name, state string, code cluster.ProblemCode) {
 		doing := busyWords[state]
-		if doing == "" || trouble != "" {
+		if doing == "" || d.ProblemsOn(name).Serious() {
 			return
 		}
 		all = append(all, Finding{
@@ -197,7 +203,7 @@ func busyNodes(d status.Doc) (all []Finding) {
 		})
 	}
 	for _, f := range d.Followers {
-		add(f.Name, f.State, f.Trouble, "")
+		add(f.Name, f.State, "")
 	}
 	if d.Primary == "" || goesAsPlanned(d) {
 		return all
@@ -207,7 +213,7 @@ func busyNodes(d status.Doc) (all []Finding) {
 		if d.Redundant {
 			code = ""
 		}
-		add(m.Name, m.State, m.Trouble, code)
+		add(m.Name, m.State, code)
 	}
 	return all
 }

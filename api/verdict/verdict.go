@@ -48,7 +48,7 @@ type Verdict struct {
 	Findings  []Finding `json:"findings,omitempty"`  // The worst comes first.
 }
 
-// Of judges a status, which may be that of an older node.
+// Of judges a status.
 func Of(d status.Doc) Verdict {
 	v := Verdict{Primary: describePrimary(d), Findings: findings(d)}
 	switch {

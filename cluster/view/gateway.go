@@ -27,7 +27,7 @@ type Gateway struct {
 	NoSpares map[string]int `json:"no_spares,omitempty"` // sessions that lack standing spares, by one of the NoSpares constants
 
 	Commits InterruptedCommits `json:"commits,omitzero"`
-	Path    GatewayPath        `json:"path,omitzero"` // zero from a gateway of 0.3.0 or before
+	Path    GatewayPath        `json:"path,omitzero"`
 
 	Limits     []GatewayLimit `json:"limits,omitempty"`
 	MoreLimits int            `json:"more_limits,omitempty"` // that did not fit into the report

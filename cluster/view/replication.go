@@ -58,7 +58,7 @@ func (v *View) Reconnecting(inc cluster.Incarnation) bool {
 	p := v.State.Pending
 	s, _ := v.StatusOf(inc)
 	return p != nil && slices.Contains(p.Set, inc) && slices.Contains(v.State.D.Set, inc) && v.Linked(inc) && !v.Streaming(inc) &&
-		s != nil && s.Role == cluster.RoleFollowing && s.Trouble == ""
+		s != nil && s.Role == cluster.RoleFollowing && !s.Problems.Serious()
 }
 
 // Sync reports whether the primary's Postgres counts a node as a synchronous standby.

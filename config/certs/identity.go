@@ -36,8 +36,6 @@ type Identity struct {
 	// With these, two ends link if they have any secret in common.
 	crossCerts [][]byte     // own, signed by each other authority
 	choices    []clientCert // one for each authority
-
-	clean *tls.Certificate // only for a secret with two spellings: for servers that know the clean one
 }
 
 // clientCert is for servers that announce marker.
@@ -46,9 +44,9 @@ type clientCert struct {
 	cert   *tls.Certificate
 }
 
-// Key is a stretched secret. Version 0.1.0 takes a secret byte for byte, with a carriage return or quotes, and later versions clean it.
-// An Identity links with both: its certificate is derived from the verbatim spelling, and it also proves that it knows
-// the clean one.
+// Key is a stretched secret, in two spellings: byte for byte, with any carriage return or quotes, and cleaned of those.
+// An Identity links with both. Its certificate is derived from the verbatim spelling, as that of 0.4.0 is, and it also
+// proves that it knows the clean one.
 type Key struct {
 	Clean    []byte
 	Verbatim []byte // nil: the same
@@ -87,16 +85,8 @@ func (k Key) identity(purpose string, name cluster.NodeName, others []Key) (*Ide
 		}
 		secrets = append(secrets, key.Clean)
 	}
-	id, err := newIdentity(purpose, name, secrets[0], secrets[1:]...)
-	if err == nil && k.Verbatim != nil {
-		id.clean = id.choices[1].cert
-	}
-	return id, err
+	return newIdentity(purpose, name, secrets[0], secrets[1:]...)
 }
-
-// cleanSecretMarker is a pseudo CA name in a server's certificate request. It announces that the server accepts the
-// clean spelling. It is the DER of CN=clean.
-const cleanSecretMarker = "\x30\x10\x31\x0e\x30\x0c\x06\x03\x55\x04\x03\x13\x05clean"
 
 func newIdentity(purpose string, name cluster.NodeName, secret []byte, others ...[]byte) (*Identity, error) {
 	if name == "" {
@@ -145,8 +135,7 @@ func (id *Identity) add(a *authority, name cluster.NodeName) error {
 func (id *Identity) ServerTLS() *tls.Config {
 	c := id.config()
 	c.ClientAuth, c.ClientCAs, c.VerifyPeerCertificate = tls.RequireAnyClientCert, id.roots.Clone(), id.verifyClient
-	c.ClientCAs.AddCert(&x509.Certificate{RawSubject: []byte(cleanSecretMarker)}) // this pool is only announced: verifyClient has its own
-	for _, choice := range id.choices {
+	for _, choice := range id.choices { // this pool is only announced: verifyClient has its own
 		c.ClientCAs.AddCert(&x509.Certificate{Raw: []byte(choice.marker), RawSubject: []byte(choice.marker)})
 	}
 	c.Certificates[0].Certificate = slices.Concat(id.leaf.Certificate, id.crossCerts)
@@ -185,16 +174,10 @@ func (id *Identity) ClientTLS(peer cluster.NodeName) *tls.Config {
 
 // clientCertificate chooses a secret that the server knows, because a server takes no chain.
 func (id *Identity) clientCertificate(asked *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-	announced := func(marker string) bool {
-		return slices.ContainsFunc(asked.AcceptableCAs, func(name []byte) bool { return string(name) == marker })
-	}
 	for _, choice := range id.choices {
-		if announced(choice.marker) {
+		if slices.ContainsFunc(asked.AcceptableCAs, func(name []byte) bool { return string(name) == choice.marker }) {
 			return choice.cert, nil
 		}
-	}
-	if id.clean != nil && announced(cleanSecretMarker) { // 0.2.0 announces only this
-		return id.clean, nil
 	}
 	return &id.leaf, nil
 }

@@ -12,7 +12,7 @@ import (
 // endpoint is one end of a link, as a server and as a client.
 type endpoint struct{ server, client *tls.Config }
 
-// TestSpellings: all spellings of a secret link with each other, and each with a node of 0.1.0 that has the same bytes.
+// TestSpellings: all spellings of a secret link with each other.
 func TestSpellings(t *testing.T) {
 	const name = cluster.NodeName("pg")
 	key := func(clean, verbatim string) Key {
@@ -28,12 +28,6 @@ func TestSpellings(t *testing.T) {
 		}
 		return endpoint{id.ServerTLS(), id.ClientTLS(name)}
 	}
-	released := func(secret string) endpoint {
-		id := identity(t, secret, name)
-		server := id.ServerTLS()
-		server.ClientCAs = id.roots // it does not announce cleanSecretMarker
-		return endpoint{server, id.ClientTLS(name)}
-	}
 	cr := today(key("s", "s\r"))
 	for _, c := range []struct {
 		what string
@@ -43,12 +37,8 @@ func TestSpellings(t *testing.T) {
 		{"the same bytes", cr, today(key("s", "s\r")), true},
 		{"the clean secret", cr, today(key("s", "")), true},
 		{"other bytes around it", cr, today(key("s", `"s"`)), true},
-		{"0.1.0 with the same bytes", cr, released("s\r"), true},
-		{"0.1.0, both clean", today(key("s", "")), released("s"), true},
 		{"a change of the secret", today(key("s", "s\r"), key("n", "n\r")), today(key("n", "n "), key("s", "")), true},
-		{"a change of the secret beside 0.1.0", today(key("s", "s\r"), key("n", "n\r")), released("s\r"), true},
 		{"another secret", cr, today(key("t", "t\r")), false},
-		{"0.1.0 with another secret", cr, released("t\r"), false},
 	} {
 		for _, pair := range [][2]endpoint{{c.a, c.b}, {c.b, c.a}} {
 			if _, cerr, serr := handshake(t, pair[0].server, pair[1].client); (cerr == nil) != c.link || (serr == nil) != c.link {

@@ -21,14 +21,14 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/ledger"
 )
 
-// TestBenchRelease prints the write outage through the gateway beside that of release 0.1.0.
+// TestBenchRelease prints the write outage through the gateway beside that of the last release.
 func TestBenchRelease(t *testing.T) { compareOutages(t, os.Getenv("PGQ_BENCH_FAULT")) }
 
 func outageGoals(t *testing.T) []goal {
 	ratios := compareOutages(t, "killed, switchover")
 	return []goal{
-		{name: "outage through the gateway at a kill, to 0.1.0", got: ratios["killed"], bound: 0.5},
-		{name: "outage through the gateway at a switchover, to 0.1.0", got: ratios["switchover"], bound: 0.5},
+		{name: "gateway outage at a kill, to the last release", got: ratios["killed"], bound: 1.1},
+		{name: "gateway outage at a switchover, to the last release", got: ratios["switchover"], bound: 1.1},
 	}
 }
 
@@ -46,14 +46,14 @@ func compareOutages(t *testing.T, only string) map[string]float64 {
 		t.Fatalf("PGQ_BENCH_FAULT=%s names none of frozen, cut off, killed and switchover", only)
 	}
 	var clusters []*harness.Cluster
-	for _, image := range []string{harness.Image(), harness.ReleasedImage(t, release.V010)} {
+	for _, image := range []string{harness.Image(), harness.ReleasedImage(t, release.Last())} {
 		set := harness.Options{Image: image}
-		tc := harness.StartReleasedCluster(t, release.V010, set, filepath.Join(t.TempDir(), "secrets"))
+		tc := harness.StartReleasedCluster(t, release.Last(), set, filepath.Join(t.TempDir(), "secrets"))
 		tc.Ctx = t.Context() // each round has its own limit
 		tc.RestartGatewayOn(image)
 		clusters = append(clusters, tc)
 	}
-	table := fmt.Sprintf("%-12s %8s %8s %12s %12s %12s\n", "fault", "p50 ms", "p95 ms", "0.1.0 p50", "0.1.0 p95", "ratio of p50")
+	table := fmt.Sprintf("%-12s %8s %8s %12s %12s %12s\n", "fault", "p50 ms", "p95 ms", "release p50", "release p95", "ratio of p50")
 	for _, f := range faults {
 		var outages [2][]time.Duration
 		profile := outageProfile{took: map[string]time.Duration{}}
@@ -62,7 +62,7 @@ func compareOutages(t *testing.T, only string) map[string]float64 {
 				outages[i] = append(outages[i], gatewayOutage(clusters[i], f))
 			}
 			profile.add(clusters[0], outages[0][round])
-			t.Logf("%s: %s, and with 0.1.0 %s", f.Name, outages[0][round], outages[1][round])
+			t.Logf("%s: %s, and with the release %s", f.Name, outages[0][round], outages[1][round])
 		}
 		ours, theirs := percentile(outages[0], 50), percentile(outages[1], 50)
 		ratios[f.Name] = float64(ours) / float64(theirs)

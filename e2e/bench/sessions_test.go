@@ -31,10 +31,10 @@ type sessionsCase struct {
 const (
 	thisBuild   = "current"
 	withSpares  = "spares" // this build, with standing spares
-	lastRelease = "0.2.0"
+	lastRelease = "release"
 )
 
-// TestBenchSessions prints what pools of the sizes in PGQ_BENCH_LOAD notice of a change of primary, beside release 0.2.0.
+// TestBenchSessions prints what pools of the sizes in PGQ_BENCH_LOAD notice of a change of primary, beside the last release.
 func TestBenchSessions(t *testing.T) {
 	var sizes []int
 	for word := range strings.FieldsSeq(cmp.Or(os.Getenv("PGQ_BENCH_LOAD"), unlessShort("20 200 1000", "20"))) {
@@ -77,8 +77,8 @@ func startForSessions(t *testing.T, build string, sessions int) *harness.Cluster
 		t.Setenv("PGQUORUM_GATEWAY_SPARES", map[string]string{thisBuild: "off", withSpares: "on"}[build])
 		tc = harness.StartIdleCluster(t, set)
 	case lastRelease:
-		set.Image = harness.ReleasedImage(t, release.V020)
-		tc = harness.StartReleasedCluster(t, release.V020, set, filepath.Join(t.TempDir(), "secrets"))
+		set.Image = harness.ReleasedImage(t, release.Last())
+		tc = harness.StartReleasedCluster(t, release.Last(), set, filepath.Join(t.TempDir(), "secrets"))
 	default:
 		t.Fatalf("SYSTEM has %q, which is none of %s, %s and %s", build, thisBuild, withSpares, lastRelease)
 	}

@@ -50,9 +50,9 @@ func (s *stallDetector) amend(status cluster.Archive) cluster.Archive {
 	text := ""
 	if s.duration >= stallReportDelay {
 		status.AgeS = max(status.AgeS, int64(s.duration.Seconds()))
-		// Blocked is the error that prevents backups, and Trouble the child's first serious problem. With both, it has
+		// Blocked is the error that prevents backups, and with a serious problem too, the child has
 		// explained the stall itself.
-		if status.Blocked == "" || status.Trouble == "" {
+		if status.Blocked == "" || !status.AllProblems().Serious() {
 			text = "nothing has reached the bucket for " + s.duration.Round(time.Second).String()
 		}
 	}

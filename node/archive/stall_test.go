@@ -23,7 +23,7 @@ func TestStall(t *testing.T) {
 		{"it never speaks", busy, func(int) *cluster.Archive { return nil }, "nothing has reached the bucket for 3m0s"},
 		{"it begins again and again", busy, func(s int) *cluster.Archive { return &cluster.Archive{Sent: cluster.LSN(s % 2 * 500)} }, "nothing has reached"},
 		{"it knows why", busy, func(int) *cluster.Archive {
-			return &cluster.Archive{Trouble: "access denied", Blocked: "access denied"}
+			return new(cluster.Archive{Blocked: "access denied"}.WithProblems(cluster.Problems{{Severity: cluster.SeverityError, Summary: "access denied"}}))
 		}, "access denied"},
 		{"it is slow", busy, func(s int) *cluster.Archive { return &cluster.Archive{Sent: cluster.LSN(s / 60)} }, ""},
 		{"nothing is written", busy, func(int) *cluster.Archive { return &cluster.Archive{Sent: 1000} }, ""},
@@ -38,8 +38,8 @@ func TestStall(t *testing.T) {
 				}
 				k.checkStall(c.state, now.Add(time.Duration(second)*time.Second))
 			}
-			if stalled := c.want != ""; !strings.Contains(reported.Trouble, c.want) || stalled != (reported.Trouble != "") || stalled != (reported.AgeS > 170) {
-				t.Errorf("after three minutes it is %d s behind, with the trouble %q; want %q", reported.AgeS, reported.Trouble, c.want)
+			if stalled := c.want != ""; !strings.Contains(reported.AllProblems().Trouble().String(), c.want) || stalled != (reported.AllProblems().Trouble().String() != "") || stalled != (reported.AgeS > 170) {
+				t.Errorf("after three minutes it is %d s behind, with the trouble %q; want %q", reported.AgeS, reported.AllProblems().Trouble().String(), c.want)
 			}
 			k.setStatus(cluster.Archive{Sent: 1000})
 			k.checkStall(c.state, now.Add(182*time.Second))

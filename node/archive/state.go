@@ -47,7 +47,8 @@ func ClusterState(v *view.View, server basebackup.Server) backup.ClusterState {
 		c := backup.StandbyInfo{ID: m.Inc, Learner: m.Learner, Streams: v.Streaming(m.Inc)}
 		if st, _ := v.StatusOf(m.Inc); st != nil && st.Archive != nil {
 			c.Backlog, c.Archives, c.Oldest, c.Made, c.Doing = st.Backlog, true, st.Archive.Oldest, st.Archive.Made, st.Archive.Doing
-			c.Failed, c.Volume, c.Name, c.Key = st.Archive.Failed, st.Archive.Volume, m.Name, st.Archive.Key
+			c.Failed, c.FoundDamage = st.Archive.Failed, st.Archive.FoundDamage
+			c.Volume, c.Name, c.Key = st.Archive.Volume, m.Name, st.Archive.Key
 			c.Damaged = st.Damaged()
 			c.Keep = time.Duration(st.Archive.KeepS) * time.Second
 			c.KeepMonthly, c.KeepEarlier = st.Archive.KeepMonthly, time.Duration(st.Archive.KeepEarlierS)*time.Second

@@ -111,7 +111,7 @@ func backupCondition(m moment) condition {
 
 // stopsBackups reports whether a problem belongs to the event BackupFailed.
 func (m moment) stopsBackups(p cluster.Problem) bool {
-	return strings.HasPrefix(string(p.Code), "backup_") && p.Code != cluster.ProblemBackupWindow && p.Node == m.State.NameOf(m.State.Primary())
+	return p.Code.OfBackups() && p.Code != cluster.ProblemBackupWindow && p.Node == m.State.NameOf(m.State.Primary())
 }
 
 var backupFindings = map[cluster.ProblemCode]finding{

@@ -364,13 +364,14 @@ func TestEvents(t *testing.T) {
 			w.pass(minute, Switchover)
 		},
 		"backups": func(w *world) {
-			a := &cluster.Archive{Last: &cluster.BaseBackup{At: w.time().Unix()}, Trouble: "backups: T0ken"}
-			w.status[1].Archive, w.status[1].Trouble = a, a.Trouble // as 0.2.0 reports it
+			a := &cluster.Archive{Last: &cluster.BaseBackup{At: w.time().Unix()}}
+			w.status[1].Archive = a
+			w.status[1].Problems.Add(cluster.ProblemBackupFailing, cluster.SeverityError, "backups: T0ken", "")
 			w.pass(4 * minute)
 			w.says(w.pass(10*minute, BackupFailed)[0].Text, "Backups are failing.")
 			a.AgeS = 400
 			w.says(w.pass(10*minute, BackupFailed)[0].Text, "WAL is not being archived")
-			a.AgeS, a.Trouble, w.status[1].Trouble = 0, "", ""
+			a.AgeS, w.status[1].Problems = 0, nil
 			w.pass(10*minute, BackupRecovered)
 			a.Last.At -= 37 * 3600
 			w.pass(50 * minute)
@@ -408,7 +409,7 @@ func TestEvents(t *testing.T) {
 			w.kill(3)
 			w.followers = []view.Follower{
 				{Name: "pg1", State: cluster.FollowStreaming},
-				{Name: "pg2", State: cluster.FollowDetached, Trouble: "the source does not answer: T0ken"},
+				{Name: "pg2", State: cluster.FollowDetached, Failure: "the source does not answer: T0ken"},
 				{Name: "pg3", State: cluster.FollowUnreachable},
 			}
 			got := w.pass(2*minute, Problem, Problem)

@@ -33,12 +33,10 @@ func (s *Service) whyNotDemote(v *view.View) error {
 		return errOnWitness
 	case v.ServingPrimary() == 0:
 		return errors.New("no primary is serving: see pgquorum status")
-	case v.State.Level < cluster.LevelDemote: // the level is the version of the rules that all members know
-		return errors.New("some nodes run an older version, which does not support this command: update them first")
 	case v.State.WayBack != nil: // data is still kept to roll back an upgrade or a restore
 		return fmt.Errorf("the last %s could not be undone afterwards: run pgquorum %[1]s --finish first", v.State.WayBack.Op())
 	}
-	return nil
+	return v.State.RequireLevel(cluster.LevelDemote)
 }
 
 // demote returns once the demotion is final (PROTOCOL 23.12). This service ends with the cluster, so the client waits for the rest.

@@ -143,7 +143,7 @@ func (s leaver) prepareAll(ctx context.Context, v *view.View, epoch cluster.Epoc
 		}
 		switch a := s.executeOn(ctx, m.Name, cluster.Request{Op: opPrepareDeparture, Epoch: epoch}); {
 		case !a.OK:
-			return fmt.Errorf("%s cannot take part (%s): if it runs an older version, update it first", m.Name, a.Reason())
+			return fmt.Errorf("%s cannot take part: %s", m.Name, a.Reason())
 		case a.Msg == hasOrigin && !here:
 			return fmt.Errorf("%s has the original volume: run pgquorum leave there", m.Name)
 		}

@@ -39,11 +39,8 @@ func (s *Service) Prewarm(ctx context.Context, name cluster.NodeName, b cluster.
 }
 
 func checkDataNode(s *cluster.State, name cluster.NodeName) error {
-	switch m := s.MemberNamed(name); {
-	case m == nil || m.Witness:
+	if m := s.MemberNamed(name); m == nil || m.Witness {
 		return fmt.Errorf("%s is not a member of this cluster that runs Postgres", name)
-	case m.Level < cluster.LevelConfig:
-		return fmt.Errorf("%s runs an older version, which does not support this command: update it first", name)
 	}
 	return nil
 }
@@ -54,11 +51,13 @@ func (s *Service) route(ctx context.Context, r cluster.Request) cluster.Response
 	ctx, cancel := context.WithTimeout(ctx, requestWait)
 	defer cancel()
 	v := s.node.View()
-	switch {
-	case v.State == nil:
+	if v.State == nil {
 		return refusal(ErrNotFormed)
-	case v.State.Level < cluster.LevelConfig: // the level is the version of the rules that all members know
-		return refusal(errors.New("some nodes run an older version, which does not support this command: update them first"))
+	}
+	if err := v.State.RequireLevel(cluster.LevelConfig); err != nil {
+		return refusal(err)
+	}
+	switch {
 	case r.Op == cluster.OpReload && r.Target == "":
 		return s.reloadAll(ctx, v)
 	case r.Target != "":
@@ -87,7 +86,7 @@ func (s *Service) executeOn(ctx context.Context, name cluster.NodeName, r cluste
 	if err != nil {
 		return cluster.OutcomeUnknown.Response(fmt.Sprintf("%s did not answer (%v): see pgquorum status and pgquorum config history", name, err))
 	}
-	return answer.WithOutcome()
+	return answer
 }
 
 // peerRefusal says why a peer has no answer. It has executed nothing.
@@ -102,7 +101,7 @@ func (s *Service) askPeer[T any](ctx context.Context, name cluster.NodeName, r c
 	}
 	a, err := s.pending.roundTrip(ctx, r, func(r cluster.Request) {
 		if !s.node.Send(name, cluster.Envelope{Request: &r}) {
-			s.Answer(cluster.Response{ID: r.ID, Msg: "there is no link to it"})
+			s.Answer(cluster.Response{ID: r.ID, Outcome: cluster.OutcomeFailed, Msg: "there is no link to it"})
 		}
 	})
 	switch {

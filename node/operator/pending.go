@@ -33,7 +33,7 @@ func (p *pendingRequests) roundTrip(ctx context.Context, r cluster.Request, subm
 	submit(r)
 	select {
 	case a := <-answered:
-		return a.WithOutcome(), nil
+		return a, nil
 	case <-ctx.Done():
 		return cluster.Response{}, ctx.Err()
 	}

@@ -141,8 +141,6 @@ func (p processes) targets(name cluster.NodeName) (nodes []cluster.NodeName, err
 		return []cluster.NodeName{p.opt.Name}, nil
 	case st == nil:
 		return nil, fmt.Errorf("this node cannot ask %s: run the command there", name)
-	case st.Level < cluster.LevelSecrets:
-		return nil, errors.New("some nodes run an older version, which does not support this command: update them first")
 	case name != "" && st.MemberNamed(name) == nil:
 		return nil, fmt.Errorf("%s is not a member of this cluster", name)
 	}
@@ -176,7 +174,7 @@ func (p processes) change(ctx context.Context, r cluster.Request) cluster.Respon
 
 // reload reads the secrets first: they may be what keeps a node from linking.
 func (p processes) reload(ctx context.Context, r cluster.Request) (cluster.Response, error) {
-	nodes, _ := p.targets(r.Target) // Postgres reloads on older nodes too, and execute refuses a wrong name
+	nodes, _ := p.targets(r.Target) // execute refuses a wrong name
 	all := p.ask(ctx, nodes, cluster.Request{Op: opReloadSecrets})
 	lines := slices.Concat(all.changed.sentences("A new %s is in use on %s"), all.notes.sentences(onNodes), all.failures.sentences(onNodes))
 	if len(all.changed) > 0 {

@@ -103,12 +103,10 @@ func TestOutcomeOfForwardedCommand(t *testing.T) {
 		peer func(cluster.Request) *cluster.Response
 		want cluster.Outcome
 	}{
-		"no link":          {nil, cluster.OutcomeRefused},
-		"no answer":        {answers(nil), cluster.OutcomeUnknown},
-		"not ready":        {answers(&cluster.Response{Msg: ErrNotFormed.Error()}), cluster.OutcomeRefused},
-		"failed there":     {answers(new(encoded(cluster.OutcomeFailed.Response("held"), nil))), cluster.OutcomeFailed},
-		"done by 0.2.0":    {answers(&cluster.Response{OK: true, Msg: `{"ok":true}`}), cluster.OutcomeDone},
-		"refused by 0.2.0": {answers(&cluster.Response{OK: true, Msg: `{"msg":"no; nothing was done"}`}), cluster.OutcomeRefused},
+		"no link":      {nil, cluster.OutcomeRefused},
+		"no answer":    {answers(nil), cluster.OutcomeUnknown},
+		"not ready":    {answers(&cluster.Response{Msg: ErrNotFormed.Error()}), cluster.OutcomeRefused},
+		"failed there": {answers(new(encoded(cluster.OutcomeFailed.Response("held"), nil))), cluster.OutcomeFailed},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			n := newStandby()

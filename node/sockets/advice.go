@@ -151,7 +151,7 @@ func describeOutage(v verdict.Verdict, startAdvice string) string {
 	}
 	for _, f := range v.Findings {
 		isSerious := f.Level == verdict.Error || f.Level == verdict.Critical
-		text := strings.TrimPrefix(f.Label+f.Text, "there is no primary: ")
+		text := f.Reason()
 		switch {
 		case !isSerious:
 		case startAdvice != "":

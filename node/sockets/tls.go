@@ -129,7 +129,7 @@ func (p *PrimaryTLS) refresh(ctx context.Context, nodes Nodes, use func(*tls.Cer
 	next, cert, err := askServerTLS(ctx, nodes, asked)
 	if err != nil {
 		log.Debug("could not ask for the server's certificate", "peer", string(asked), "err", err)
-		neverAnswers := !errors.Is(err, context.DeadlineExceeded) // such as an older node, or one that shares no sockets
+		neverAnswers := !errors.Is(err, context.DeadlineExceeded) // such as a node that shares no sockets
 		if neverAnswers {
 			p.current.CompareAndSwap(nil, &serverTLS{})
 		}

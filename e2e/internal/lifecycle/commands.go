@@ -200,6 +200,17 @@ func (w *world) Mark(ctx context.Context) error {
 	return w.ScenarioCluster.Mark(ctx)
 }
 
+// printedResponse reads a command's result as a user does, who cannot tell a failure from an unknown outcome.
+func printedResponse(code int, lastLine string) cluster.Response {
+	r := cluster.Response{OK: code == 0, Msg: lastLine, Outcome: cluster.OutcomeUnknown}
+	if r.OK {
+		r.Outcome = cluster.OutcomeDone
+	} else if strings.HasSuffix(lastLine, cluster.NothingDoneSuffix) {
+		r.Outcome = cluster.OutcomeRefused
+	}
+	return r
+}
+
 // EndCommand checks the result. Unless failure is empty, the command must fail with that text.
 func (w *world) EndCommand(ctx context.Context, failure string) error {
 	c := w.command
@@ -209,7 +220,7 @@ func (w *world) EndCommand(ctx context.Context, failure string) error {
 	}
 	<-c.ended
 	lines := strings.Split(strings.TrimSpace(c.result.Stderr+c.result.Stdout), "\n")
-	answer := cluster.Response{OK: c.result.Code == 0, Msg: lines[len(lines)-1]}.WithOutcome()
+	answer := printedResponse(c.result.Code, lines[len(lines)-1])
 	w.say(fmt.Sprintf("  %s: %s", answer.Outcome, answer.Msg))
 	if failure != "" && (answer.OK || !strings.Contains(answer.Msg, failure)) {
 		return cmp.Or(c.err, fmt.Errorf("%s is %s: %s", c.line, answer.Outcome, answer.Msg))

@@ -116,9 +116,8 @@ func start(t *testing.T, s *scenario.Scenario, image string) *world {
 		random: rand.New(rand.NewPCG(uint64(len(s.Steps)), 1)), noticedBy: map[string]time.Time{},
 		options: harness.Options{Image: image, BackupDir: store, Minutes: 60, NoLogDump: true, SecondSite: true, Volumes: map[string]string{}, Mounts: map[string]string{}, NodeEnv: map[string]map[string]string{}},
 	}
-	all := release.All()
 	if s.FromRelease {
-		w.options.Image = harness.ReleasedImage(t, all[len(all)-1])
+		w.options.Image = harness.ReleasedImage(t, release.Last())
 	} else if s.FromOlderMajor {
 		w.options.Image = harness.ImageOf(t, olderMajor)
 	}

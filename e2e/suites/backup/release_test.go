@@ -21,8 +21,8 @@ import (
 	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
-// TestReleasedBackups restores a release's base backup up to a commit in the unfinished segment: before, during and after an
-// update. Until the last node is updated, the release can restore it too.
+// TestReleasedBackups restores a release's base backup up to a commit in the unfinished segment: before and after an
+// update. In the middle of a rolling update, the release can restore it too.
 func TestReleasedBackups(t *testing.T) {
 	needs.Declare(t, needs.Long)
 	for _, r := range release.All() {
@@ -51,16 +51,16 @@ func restoreAcrossUpdate(t *testing.T, r release.Release) {
 	restore(harness.Image(), "latest", before)
 	restoreByHand(s, old, folder, before, func(string) {})
 
-	updated, node := old.WithImage(harness.Image()), old.OtherNode(old.PrimaryNode())
-	old.Must(updated.Up(old.Ctx, node))
-	old.AwaitRedundancy()
-	old.SwitchOverTo(node)
-	restore(old.Image, "latest", addArchivedNote(s, old, "during-the-update", hasPieces))
-
-	for _, n := range old.Standbys(node) { // so the format changes within a segment
+	updated := old.WithImage(harness.Image())
+	if r.Rolls() {
+		node := old.OtherNode(old.PrimaryNode())
+		old.Must(updated.Up(old.Ctx, node))
 		old.AwaitRedundancy()
-		old.Must(updated.Up(old.Ctx, n))
+		old.SwitchOverTo(node)
+		restore(old.Image, "latest", addArchivedNote(s, old, "during-the-update", hasPieces))
 	}
+	_, err = old.Compose(old.Ctx, "stop")
+	old.Must(errors.Join(err, updated.Up(old.Ctx, old.Nodes()...)))
 	old.AwaitRedundancy()
 	old.Eventually("the update to end", func(context.Context) error { return harness.ErrorIf(old.StatusDoc().Update != "", "it goes on") })
 	after := addArchivedNote(s, old, "after-the-update", true)

@@ -161,12 +161,12 @@ func TestSettingsAsSaved(t *testing.T) {
 	}
 }
 
-// TestSavedSecretsUpdate: 0.1.0 treats a carriage return or quotes as part of a secret. Such a cluster gets a rolling
+// TestSavedSecretsUpdate: a cluster of the last release whose secrets have a carriage return or quotes gets a rolling
 // update, one node with an empty volume, with gateways of both versions. Finally a node with the cleaned secrets joins
 // too.
 func TestSavedSecretsUpdate(t *testing.T) {
 	needs.Declare(t, needs.Long)
-	old, h := harness.ReleasedImage(t, release.V010), newDockerRunCluster(t)
+	old, h := harness.ReleasedImage(t, release.Last()), newDockerRunCluster(t)
 	const peers = "PGQUORUM_PEERS=pg1,pg2,pg3"
 	secret, key := "\ufeff"+harness.ASecret+"\r\n", `"`+savedKey+`"`
 	volumes := map[string]string{"pg1": harness.NewVolume(t), "pg2": harness.NewVolume(t), "pg3": harness.NewVolume(t)}

@@ -28,8 +28,7 @@ func TestNoFalseAlarm(t *testing.T) {
 	t.Run("no gateway, then the last release's", func(t *testing.T) {
 		tc := harness.StartIdleCluster(t, harness.Options{})
 		expectNoAlarm(tc)
-		releases := release.All()
-		tc.RestartGatewayOn(harness.ReleasedImage(t, releases[len(releases)-1]))
+		tc.RestartGatewayOn(harness.ReleasedImage(t, release.Last()))
 		expectNoAlarm(tc)
 		if linked := tc.StatusDoc().Gateways; len(linked) != 1 {
 			t.Errorf("the linked gateways are %+v", linked)

@@ -37,16 +37,15 @@ func TestSoakSessions(t *testing.T) {
 // TestSoakOldGateway is TestSoakSessions with the last release's gateway, as in the middle of an update.
 func TestSoakOldGateway(t *testing.T) {
 	needs.Declare(t, needs.Nightly)
-	all, opt := release.All(), soakOptions(t)
+	opt := soakOptions(t)
 	opt.GatewayEnv = nil // it has no standing spares
-	soakSessions(harness.StartIdleCluster(t, opt), harness.ReleasedImage(t, all[len(all)-1]))
+	soakSessions(harness.StartIdleCluster(t, opt), harness.ReleasedImage(t, release.Last()))
 }
 
 // TestSoakOldNode is TestSoakSessions with one node of the last release.
 func TestSoakOldNode(t *testing.T) {
 	needs.Declare(t, needs.Nightly)
-	all, opt := release.All(), soakOptions(t)
-	last := all[len(all)-1]
+	last, opt := release.Last(), soakOptions(t)
 	opt.Image = harness.ReleasedImage(t, last)
 	tc := harness.StartReleasedCluster(t, last, opt, filepath.Join(t.TempDir(), "secrets"))
 	updated := tc.Standbys(tc.PrimaryNode())

@@ -27,7 +27,7 @@ import (
 // more level, so that it knows something that the release does not (PROTOCOL 2.5).
 func TestUpdate(t *testing.T) {
 	needs.Declare(t, needs.Long)
-	earlier := release.All()[len(release.All())-1]
+	earlier := release.Last()
 	old, next := harness.ReleasedImage(t, earlier), "pgquorum:e2e-next"
 	buildImage(t, next, ".", "next", "-overlay", nextLevelOverlay(t))
 	tc := harness.StartCluster(t, harness.Options{Image: old})

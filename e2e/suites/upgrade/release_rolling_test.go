@@ -20,32 +20,34 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/e2e/internal/release"
 	"github.com/pgquorum/pgquorum/e2e/ledger"
+	"github.com/pgquorum/pgquorum/e2e/stack"
 	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestReleaseRolling: a cluster of the last release gets a rolling update while clients write through a gateway. Gateways
 // of either version route to nodes of the other, and the build under test restores the release's backup.
-func TestReleaseRolling(t *testing.T) {
-	all := release.All()
-	rollFrom(t, all[len(all)-1])
-}
+func TestReleaseRolling(t *testing.T) { updateFrom(t, release.Last(), rollNodes) }
 
-// TestOlderReleasesRolling does the same from each earlier release that has levels.
+// TestOlderReleasesRolling updates each earlier release that has levels. One that cannot run beside this build is refused,
+// and its volumes open after a full stop.
 func TestOlderReleasesRolling(t *testing.T) {
 	needs.Declare(t, needs.Long)
-	all := release.All()
-	for _, r := range all[:len(all)-1] {
-		if r != release.Format1 {
-			t.Run(r.Commit, func(t *testing.T) { rollFrom(t, r) })
+	for _, r := range release.All() {
+		update := restartTogether
+		if r.Rolls() {
+			update = rollNodes
+		}
+		if r != release.Format1 && r != release.Last() {
+			t.Run(r.Commit, func(t *testing.T) { updateFrom(t, r, update) })
 		}
 	}
 }
 
-func rollFrom(t *testing.T, r release.Release) {
+// updateFrom fills a cluster of a release, has it updated, and checks its state and its backup.
+func updateFrom(t *testing.T, r release.Release, update func(*harness.Cluster, release.Release)) {
 	bucket, secrets := harness.StartS3(t, ""), filepath.Join(t.TempDir(), "secrets")
 	tc := harness.StartReleasedCluster(t, r, harness.Options{Image: harness.ReleasedImage(t, r), Env: bucket.Env()}, secrets)
-	old := tc.Image
-	tc.RestartGatewayOn(harness.Image())
+	tc.RestartGatewayOn(tc.Image)
 	address, err := tc.Address()
 	tc.Must(err)
 	tc.Ledger, err = ledger.Start(tc.Ctx, ledger.Options{DSN: address, Writers: 2})
@@ -56,19 +58,11 @@ func rollFrom(t *testing.T, r release.Release) {
 	})
 	baseBackup := tc.StatusDoc().Backups.Last // a new primary may not know it at once
 	tc.AddNote("old")
-	checkSessionSurvives(tc, "a new gateway, old nodes", func() { tc.ExecOnPrimary("pgquorum switchover") })
+	tc.ExecOnPrimary("pgquorum switchover") // so that the history has an election
 	tc.AwaitRedundancy()
 	before := captureState(tc)
 
-	tc.RestartGatewayOn(old)
-	first := tc.PrimaryNode()
-	for _, node := range append([]string{tc.Standbys(first)[0], first}, tc.Standbys(first)[1:]...) { // so that both versions follow one another
-		checkSessionSurvives(tc, "an old gateway, "+node+" is updated", func() {
-			tc.Must(tc.WithImage(harness.Image()).Up(tc.Ctx, node))
-			waitUpdated(tc, node, r)
-		})
-	}
-	checkSessionSurvives(tc, "an old gateway, new nodes", func() { tc.ExecOnPrimary("pgquorum switchover") })
+	update(tc, r)
 	tc.WaitSettled("updated")
 	checkLevelRaised(tc)
 	checkPreserved(tc, before)
@@ -89,6 +83,60 @@ func rollFrom(t *testing.T, r release.Release) {
 	restored.WaitNotesOnAllNodes(notes)
 	restored.Ledger = tc.Ledger
 	restored.CheckRowsOnAllNodes(tc.Ledger.Snapshot())
+}
+
+// rollNodes updates one node at a time, with a gateway of either version in front.
+func rollNodes(tc *harness.Cluster, from release.Release) {
+	tc.RestartGatewayOn(harness.Image())
+	checkSessionSurvives(tc, "a new gateway, old nodes", func() { tc.ExecOnPrimary("pgquorum switchover") })
+	tc.AwaitRedundancy()
+
+	tc.RestartGatewayOn(tc.Image)
+	first := tc.PrimaryNode()
+	for _, node := range append([]string{tc.Standbys(first)[0], first}, tc.Standbys(first)[1:]...) { // so that both versions follow one another
+		checkSessionSurvives(tc, "an old gateway, "+node+" is updated", func() {
+			tc.Must(tc.WithImage(harness.Image()).Up(tc.Ctx, node))
+			waitUpdated(tc, node, from)
+		})
+	}
+	checkSessionSurvives(tc, "an old gateway, new nodes", func() { tc.ExecOnPrimary("pgquorum switchover") })
+}
+
+// restartTogether first tries a rolling update, which is refused (PROTOCOL 2.5.e, 2.5.g). Then it stops all nodes. One stays
+// away at first, so the others serve under the release's level.
+func restartTogether(tc *harness.Cluster, from release.Release) {
+	const refusal = "update all nodes together, or to 0.4.0 first"
+	updated, primary := tc.WithImage(harness.Image()), tc.PrimaryNode()
+	early, late := tc.Standbys(primary)[0], tc.Standbys(primary)[1]
+	tc.Must(updated.Up(tc.Ctx, early))
+	harness.WaitLog(tc.T, tc.ContainerOf(early), refusal, 1)
+	harness.WaitLog(tc.T, tc.ContainerOf(primary), refusal, 1)
+	waitStatusSays(tc, early, refusal)
+	tc.WaitForWrite() // the release's majority goes on
+
+	_, err := updated.Compose(tc.Ctx, "up", "-d", "--no-deps", stack.Gateway)
+	tc.Must(err)
+	harness.WaitLog(tc.T, tc.ContainerOf(stack.Gateway), "blocks this gateway: the node is older than 0.4.0", 1)
+	tc.RestartGatewayOn(tc.Image)
+
+	_, err = tc.Compose(tc.Ctx, append([]string{"stop"}, tc.Nodes()...)...)
+	tc.Must(errors.Join(err, updated.Up(tc.Ctx, primary, early)))
+	waitStatusSays(tc, early, "not finished: "+late+" runs "+from.Commit)
+	waitStatusSays(tc, early, "the gateway is older than 0.4.0: update it")
+	tc.RestartGatewayOn(harness.Image())
+	tc.WaitForWrite()
+
+	tc.Must(updated.Up(tc.Ctx, late))
+	waitUpdated(tc, late, from)
+}
+
+// waitStatusSays waits until `pgquorum status` on a node has a text, however its lines are wrapped.
+func waitStatusSays(tc *harness.Cluster, node, text string) {
+	tc.T.Helper()
+	tc.Eventually("the status to say: "+text, func(ctx context.Context) error {
+		printed, err := tc.Exec(ctx, node, "pgquorum status || true")
+		return errors.Join(err, harness.ErrorIf(!strings.Contains(strings.Join(strings.Fields(printed), " "), text), printed))
+	})
 }
 
 // checkSessionSurvives checks that a session through the gateway is on the primary after a change, and that the writers go on.

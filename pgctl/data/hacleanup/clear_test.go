@@ -160,7 +160,7 @@ func TestMissingLibraries(t *testing.T) {
 		"vectors.so":                           "vectors: use an image that has it, or start every node with -c shared_preload_libraries=",
 		"timescaledb, pg_cron, $libdir/bg_mon": "timescaledb, bg_mon: use an image that has it, or start every node with -c shared_preload_libraries=pg_cron",
 	} {
-		if got := MissingLibraries(setting, has); got != want {
+		if got := FindLibraries(setting, has).Problem(); got != want {
 			t.Errorf("%s: %q, want %q", setting, got, want)
 		}
 	}

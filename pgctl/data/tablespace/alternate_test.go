@@ -24,6 +24,6 @@ func TestRemoveOneVersion(t *testing.T) {
 		}
 		l.must(os.Mkdir(filepath.Join(location, "PG_19_1"), 0o700))
 		l.must(k.CheckUpgrade(19))
-		l.wantMessage(l.inspect(k).Trouble, "")
+		l.wantMessage(l.inspect(k).Defect, "")
 	}
 }

@@ -77,8 +77,8 @@ func sharedDirError(l Link, o owner) error {
 
 // Inspection is the result of Inspect.
 type Inspection struct {
-	Trouble string // a problem that needs an operator
-	Unfit   bool   // this standby must stop at once, because it writes into another node's files
+	Defect string // a problem that needs an operator
+	Unfit  bool   // this standby must stop at once, because it writes into another node's files
 }
 
 // primaryClaimGrace is how long a standby waits for the primary to claim a new directory.
@@ -132,7 +132,7 @@ func (k *Manager) Inspect() (Inspection, error) {
 			seen.Unfit = true
 		}
 	}
-	seen.Trouble = strings.Join(troubles, "; ")
+	seen.Defect = strings.Join(troubles, "; ")
 	return seen, nil
 }
 

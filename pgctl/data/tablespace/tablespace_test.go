@@ -108,7 +108,7 @@ func TestMissingDirectoryIsMadeOnAVolume(t *testing.T) {
 		t.Error("created outside a volume")
 	}
 	l.replay(k, 16386, layer) // somebody made it by hand
-	l.wantMessage(l.inspect(k).Trouble, "tablespace 16386 in "+layer+" is on no volume")
+	l.wantMessage(l.inspect(k).Defect, "tablespace 16386 in "+layer+" is on no volume")
 }
 
 func TestTwoNodesInOneDirectory(t *testing.T) {
@@ -131,13 +131,13 @@ func TestTwoNodesInOneDirectory(t *testing.T) {
 	if s := l.inspect(standby); s.Unfit || standby.claimPending {
 		t.Errorf("%+v", s)
 	}
-	if s := l.inspect(primary); s.Unfit || !strings.Contains(s.Trouble, "pg2 uses the same directory") {
+	if s := l.inspect(primary); s.Unfit || !strings.Contains(s.Defect, "pg2 uses the same directory") {
 		t.Errorf("the primary: %+v", s)
 	}
-	if s := l.inspect(standby); !s.Unfit || !strings.Contains(s.Trouble, "pg1 uses the same directory") {
+	if s := l.inspect(standby); !s.Unfit || !strings.Contains(s.Defect, "pg1 uses the same directory") {
 		t.Errorf("the standby: %+v", s)
 	}
-	l.wantMessage(l.inspect(primary).Trouble, "")
+	l.wantMessage(l.inspect(primary).Defect, "")
 	l.wantMessage(text(standby.PrepareReplay(nil, true)), "pg1 uses the same directory")
 	// After a rewind the standby has the source's owner files, until it claims its directories again.
 	own := l.path("own")
@@ -151,7 +151,7 @@ func TestTwoNodesInOneDirectory(t *testing.T) {
 	}
 	l.must(rewound.ReclaimAfterRewind())
 	l.must(rewound.PrepareReplay(nil, true))
-	l.wantMessage(l.inspect(rewound).Trouble, "")
+	l.wantMessage(l.inspect(rewound).Defect, "")
 	l.must(os.Rename(standby.opt.DataDir, standby.opt.DataDir+".old-1"))
 	l.must(standby.Remove(standby.opt.DataDir + ".old-1"))
 	if _, err := os.Stat(filepath.Join(shared, version)); err != nil {
@@ -183,13 +183,13 @@ func TestStaleFilesAreRejected(t *testing.T) {
 	l.replay(k, 16385, fresh)
 	l.write(filepath.Join(fresh, version, "5", "16500"), "new")
 	l.must(os.Remove(filepath.Join(k.opt.DataDir, "pg_tblspc/16384")))
-	l.wantMessage(l.inspect(k).Trouble, "")
+	l.wantMessage(l.inspect(k).Defect, "")
 	l.must(k.ReclaimAfterRewind())
 	l.must(os.Chtimes(filepath.Join(fresh, version, "5"), at, at))
 	l.must(k.PrepareReplay([]wal.Tablespace{{OID: 16385, Path: fresh}}, true)) // its own earlier tablespace
 	l.must(k.PrepareReplay([]wal.Tablespace{{OID: 16383, Path: fresh}}, true)) // one that was dropped had the same place
 	l.replay(k, 16383, fresh)
-	l.wantMessage(l.inspect(k).Trouble, "")
+	l.wantMessage(l.inspect(k).Defect, "")
 	l.must(k.PrepareReplay([]wal.Tablespace{{OID: 16383, Path: fresh}, {OID: 16385, Path: fresh}}, true))
 	l.must(os.Remove(filepath.Join(k.opt.DataDir, "pg_tblspc/16383")))
 
@@ -198,7 +198,7 @@ func TestStaleFilesAreRejected(t *testing.T) {
 	l.inspect(k)
 	l.replay(k, 16385, fresh)
 	l.must(os.Chtimes(filepath.Join(fresh, version, "5"), at, at))
-	l.wantMessage(l.inspect(k).Trouble, "")
+	l.wantMessage(l.inspect(k).Defect, "")
 }
 
 func TestMissingFiles(t *testing.T) {

@@ -65,7 +65,7 @@ type Cluster struct {
 type Peer struct {
 	Name     cluster.NodeName
 	Serving  bool
-	Archived *cluster.Archived // nil: not archiving, an older version, or unreachable
+	Archived *cluster.Archived // nil: not archiving, or unreachable
 	Host     string            // empty: its WAL cannot be fetched now
 	Port     int
 	Position cluster.Position
@@ -73,9 +73,9 @@ type Peer struct {
 
 // Report is the result of one pass.
 type Report struct {
-	Archived *cluster.Archived // nil: archive_mode is off
-	Trouble  string
-	Busy     bool // the next pass should come soon
+	Archived   *cluster.Archived // nil: archive_mode is off
+	Incomplete string            // why the archive lacks WAL
+	Busy       bool              // the next pass should come soon
 }
 
 // Reconciler reconciles one node's archive_status with what the archive needs. It is not safe for concurrent use.
@@ -114,9 +114,9 @@ func (k *Reconciler) Reconcile(ctx context.Context, c Cluster) (Report, error) {
 		return Report{}, err
 	}
 	archived := k.archived
-	r := Report{Archived: &archived, Trouble: k.damage.message(time.Now()), Busy: time.Since(k.lastActivity) < busyPeriod}
-	if r.Trouble == "" && k.term != nil {
-		r.Trouble = k.term.waitReason
+	r := Report{Archived: &archived, Incomplete: k.damage.message(time.Now()), Busy: time.Since(k.lastActivity) < busyPeriod}
+	if r.Incomplete == "" && k.term != nil {
+		r.Incomplete = k.term.waitReason
 	}
 	return r, err
 }

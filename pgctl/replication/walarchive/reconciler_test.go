@@ -132,8 +132,8 @@ func TestGapWaitsForUnreachableNode(t *testing.T) {
 	f := newFakeServer(t, "upload %p")
 	f.accepts, f.reconciler.archived = func(string) bool { return true }, cluster.Archived{Timeline: 1, Until: 2 * mb}
 	f.run(Cluster{Serving: true, Peers: []Peer{{Name: "pg3"}}})
-	if f.report.Archived.Until != 2*mb || !strings.Contains(f.report.Trouble, "only pg3") || !slices.Contains(f.got, second) {
-		t.Errorf("%+v %q, with %s", f.report.Archived, f.report.Trouble, f.got)
+	if f.report.Archived.Until != 2*mb || !strings.Contains(f.report.Incomplete, "only pg3") || !slices.Contains(f.got, second) {
+		t.Errorf("%+v %q, with %s", f.report.Archived, f.report.Incomplete, f.got)
 	}
 }
 

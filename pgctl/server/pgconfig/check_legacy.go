@@ -18,9 +18,8 @@ import (
 
 // checkBeyondParsing finds the usual reasons for a failed start that dryStart misses on Postgres 14.
 func (m *Manager) checkBeyondParsing(user map[string]string, changed []string) error {
-	if missing := m.server.MissingLibraries(user); missing != "" && slices.Contains(changed, "shared_preload_libraries") {
-		names, _, _ := strings.Cut(missing, ": ") // that remedy is for data that is in no cluster yet
-		return errors.New("this image lacks the library " + names + ": use an image that has it, or leave it out")
+	if missing := m.server.MissingLibraries(user); len(missing) > 0 && slices.Contains(changed, "shared_preload_libraries") {
+		return errors.New("this image lacks the library " + strings.Join(missing, ", ") + ": use an image that has it, or leave it out")
 	}
 	reserved, _ := guc.Int(user["superuser_reserved_connections"])
 	if all := conf.LimitOn(m.server.Major(), "max_connections", user["max_connections"]); reserved > 0 && reserved >= all {

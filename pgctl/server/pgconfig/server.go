@@ -29,7 +29,7 @@ type Server interface {
 	PinnedSettings() map[string]string // what all these sessions override
 
 	Major() int
-	MissingLibraries(settings map[string]string) string // names the preloaded libraries that this image lacks, or is ""
+	MissingLibraries(settings map[string]string) []string // the preloaded libraries that this image lacks
 	// Run runs the program postgres. refused: it has failed without being killed.
 	Run(ctx context.Context, args []string, stderr func(line string)) (out string, refused bool, err error)
 }

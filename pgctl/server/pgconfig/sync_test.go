@@ -26,8 +26,8 @@ func (*muteServer) Query(context.Context, string) ([][]string, error) {
 	return nil, context.DeadlineExceeded
 }
 
-func (*muteServer) MissingLibraries(map[string]string) string {
-	return "vectors: start every node with -c"
+func (*muteServer) MissingLibraries(map[string]string) []string {
+	return []string{"vectors"}
 }
 
 func TestFailedRoundMarksTheStatus(t *testing.T) {

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io/fs"
 	"maps"
 	"os"
@@ -127,20 +126,6 @@ func (m *Manager) ConfiguredPort(user map[string]string) int {
 	}
 	return 5432
 }
-
-// AlterSystemDigest lists what ALTER SYSTEM has set on this node, for cluster.Status. A value may be a secret, so it is
-// reduced to a 16-bit hash.
-func (m *Manager) AlterSystemDigest() []string {
-	all := []string{}
-	text, _ := os.ReadFile(m.dataFile("postgresql.auto.conf")) // no file, no settings
-	settings, _ := conf.Parse(string(text))
-	for _, s := range settings[:min(alteredMax, len(settings))] {
-		all = append(all, fmt.Sprintf("%.63s=%x", s.Name, crc32.ChecksumIEEE([]byte(s.Value))>>16))
-	}
-	return all
-}
-
-const alteredMax = 64
 
 // StripAutoConf removes managed settings from postgresql.auto.conf. Postgres must be down.
 func (m *Manager) StripAutoConf() ([]guc.Setting, error) {

@@ -94,11 +94,12 @@ type Findings struct {
 	Unlogged  []string            // unlogged tables, which a change of primary empties; may be intended
 	Lowered   SyncCommitOverrides // overrides of synchronous_commit
 
-	Databases  []string    // those that allow connections
-	Collations []Collation // those with a version mismatch
-	Sorted     []string    // Collations as messages, for when the indexes are unverified
-	Checkers   []string    // databases in which package indexcheck has created amcheck
-	ByTwin     bool        // a default collation has the version of its twin in pg_collation; see twinSQL
+	Databases   []string    // those that allow connections
+	Collations  []Collation // those with a version mismatch
+	Sorted      []string    // Collations as messages, for when the indexes are unverified
+	FirstSorted string      // the first of those, without its remedy
+	Checkers    []string    // databases in which package indexcheck has created amcheck
+	ByTwin      bool        // a default collation has the version of its twin in pg_collation; see twinSQL
 
 	Unreplicated []Extension // those with indexes that standbys lack
 }
@@ -134,12 +135,15 @@ type finding struct {
 	places              int
 }
 
-func (f finding) String() string {
+func (f finding) String() string { return f.fact() + ": " + strings.ToValidUTF8(f.remedy, "?") }
+
+// fact is the message without its remedy.
+func (f finding) fact() string {
 	where := f.first
 	if f.places > 1 {
 		where += fmt.Sprintf(" and %d more", f.places-1)
 	}
-	return strings.ToValidUTF8(fmt.Sprintf("%s (%s): %s", f.text, where, f.remedy), "?")
+	return strings.ToValidUTF8(fmt.Sprintf("%s (%s)", f.text, where), "?")
 }
 
 // findings holds each message once, however many databases it applies to. Otherwise nodes with the same image could
@@ -275,6 +279,9 @@ func Compare(ctx context.Context, ask QueryFunc) (Findings, error) {
 	}
 	c.found.Differs, c.found.NotCopied = c.differs.messages(), c.notCopied.messages()
 	c.found.Updates, c.found.Sorted, c.found.Unlogged = c.updates.messages(), c.collations.messages(), c.unlogged.messages()
+	if len(c.collations) > 0 {
+		c.found.FirstSorted = c.collations[0].fact()
+	}
 	return c.found, nil
 }
 
