@@ -182,6 +182,27 @@ func (s *State) RecoverSuperseded(survivor Incarnation, id string, system System
 	return n
 }
 
+// PromoteSurvivor ends the election of Recover without a promotion, for a survivor that begins the timeline itself while
+// its Postgres is down. at is where that leaves its parent, and seen the highest timeline of which the survivor has a file.
+func (s *State) PromoteSurvivor(at Position, seen Timeline) (*State, error) {
+	n, survivor := s.Clone(), s.Members[0]
+	timeline, err := n.assignTimeline([]Report{{Position: at, HighestTL: seen}})
+	if err != nil {
+		return nil, err
+	}
+	n.beginEpoch(EpochRecord{
+		Epoch: s.Election.Epoch, Primary: survivor.Inc, Timeline: timeline, Elected: at, Index: 1,
+		Switch: at.LSN, Promoted: true, Lossy: s.Level >= LevelForced,
+	})
+	if s.Level >= LevelTimes {
+		n.Epochs[len(n.Epochs)-1].Cause = CauseRecovery
+	}
+	n.Phase = PhasePromoted
+	detail := fmt.Sprintf("%s leads epoch %d from %s on timeline %d (after a clean shutdown)", survivor.Name, s.Election.Epoch, at, timeline)
+	n.appendHistory(DecisionRecord{Index: 1, Epoch: s.Election.Epoch, What: "elect", Rule: "9.10", Detail: detail})
+	return n, nil
+}
+
 // LosslessSince returns the first epoch since which no acknowledged commit was lost. A session from an earlier epoch
 // may have seen lost commits.
 func (s *State) LosslessSince() Epoch {

@@ -11,8 +11,10 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/walmark"
 	"github.com/pgquorum/pgquorum/internal/durable"
 	"github.com/pgquorum/pgquorum/internal/procfs"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 	"github.com/pgquorum/pgquorum/raft"
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
@@ -72,6 +74,9 @@ func (n *node) applyForcedRecovery() error {
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
+	if err == nil {
+		g, err = n.branchIfShutDown(g)
+	}
 	if err == nil && raft.Exists(n.raftDir()) {
 		err = durable.Rename(n.raftDir(), n.raftDir()+".before-"+g.ClusterID)
 	}
@@ -89,6 +94,39 @@ func (n *node) applyForcedRecovery() error {
 	}
 	// rolledBackFile would make peers reject this volume as an outdated copy.
 	return durable.Remove(filepath.Join(n.opt.Postgres.StateDir, rolledBackFile), filepath.Join(n.opt.Postgres.StateDir, recoveryFile))
+}
+
+// branchIfShutDown spares a primary that was shut down cleanly the election, whose winner starts as a standby and so loses the
+// rows of its unlogged tables. It returns the genesis to install. That is stored before the data changes, so that an interrupted
+// start goes on with the same timeline.
+func (n *node) branchIfShutDown(g genesisFile) (genesisFile, error) {
+	dir := n.opt.Postgres.DataDir
+	st, err := cluster.DecodeState(g.State)
+	if err != nil {
+		return g, err
+	}
+	if st.Phase == cluster.PhaseElecting {
+		at, isShutDown := wal.BranchPoint(dir)
+		if !isShutDown || st.Election.Cause != cluster.CauseRecovery { // with another cause, other data wins
+			return g, nil
+		}
+		_, extent, err := wal.ReadExtent(dir)
+		if err != nil || extent.System != st.System || n.files.mark.check(extent) != walmark.None {
+			return g, err
+		}
+		seen, err := wal.HighestTimelineSeen(filepath.Join(dir, "pg_wal"))
+		if err != nil {
+			return g, err
+		}
+		if st, err = st.PromoteSurvivor(at, seen); err != nil {
+			return g, err
+		}
+		g.State = st.Encode()
+		if err := n.files.saveRecovery(g); err != nil {
+			return g, err
+		}
+	}
+	return g, wal.Branch(dir, st.Epoch().Timeline)
 }
 
 // handleRecoveredPeer excludes this node permanently, because the peer was recovered as a new cluster without it

@@ -71,8 +71,8 @@ func TestRecoveryDropsTheFloor(t *testing.T) {
 		}
 		return s
 	}
-	old := open()
-	if err := errors.Join(old.saveFloor(cluster.Position{Timeline: 3, LSN: 100}), old.write(recoveryFile, genesisFile{})); err != nil {
+	old, electing := open(), cluster.State{Level: 1, Phase: cluster.PhaseElecting}
+	if err := errors.Join(old.saveFloor(cluster.Position{Timeline: 3, LSN: 100}), old.write(recoveryFile, genesisFile{State: electing.Encode()})); err != nil {
 		t.Fatal(err)
 	}
 	n.files = open()
