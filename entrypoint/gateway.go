@@ -30,6 +30,7 @@ import (
 	"github.com/pgquorum/pgquorum/node/gatewayproc"
 	"github.com/pgquorum/pgquorum/node/sockets"
 	"github.com/pgquorum/pgquorum/node/tunnelproc"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 	"github.com/pgquorum/pgquorum/volume/origin"
 )
 
@@ -132,7 +133,7 @@ func newGateway(o gatewayproc.ChildConfig, opt gateway.Options, log *slog.Logger
 		return nil, fmt.Errorf("read the hostname: %w", err)
 	}
 	return gateway.New(gateway.Options{
-		NodeEvents: opt.NodeEvents, PassesEncryption: opt.PassesEncryption, Advice: opt.Advice,
+		NodeEvents: opt.NodeEvents, PassesEncryption: opt.PassesEncryption, Advice: opt.Advice, Listening: opt.Listening,
 		Spares: o.Spares, Outcomes: o.Outcomes, DecodableMarkers: o.DecodableMarkers, AddressFile: o.AddressFile,
 		Name: name, Nodes: o.Nodes, Wait: o.Wait, MaxLag: o.MaxLag, Log: log, TLSOnly: o.TLSOnly, HBA: o.HBA,
 		TLS: func(n cluster.NodeName) *tls.Config { return o.Identity().ClientTLS(n) }, Key: func() string { return o.Identity().Fingerprint },
@@ -141,11 +142,9 @@ func newGateway(o gatewayproc.ChildConfig, opt gateway.Options, log *slog.Logger
 
 func runGateway(ctx context.Context, cfg config.Config, reread secrets.Source, log *slog.Logger) (err error) {
 	// First, so that the kernel holds clients during the deliberately slow derivation of the key.
-	listeners := map[gateway.PortKind]net.Listener{}
-	for i, d := range gatewayPorts {
-		if listeners[d], err = (&net.ListenConfig{}).Listen(ctx, "tcp", fmt.Sprintf(":%d", cfg.ServerPort()+i)); err != nil {
-			return fmt.Errorf("listen for clients: %w", err)
-		}
+	listeners, follow, err := listenForClients(ctx, cfg, log)
+	if err != nil {
+		return fmt.Errorf("listen for clients: %w", err)
 	}
 	keys, err := secrets.New(gatewayproc.CertificateName, cfg, reread, log)
 	if err != nil {
@@ -155,7 +154,7 @@ func runGateway(ctx context.Context, cfg config.Config, reread secrets.Source, l
 		s := keys.Current()
 		return &gatewayproc.Identity{Identity: s.Gateway, Fingerprint: s.Gateways.Current.Fingerprint()}
 	}
-	opt := gateway.Options{NodeEvents: make(chan struct{}, 1)}
+	opt := gateway.Options{NodeEvents: make(chan struct{}, 1), Listening: follow}
 	nodes := sockets.Nodes{Dir: cfg.GatewaySockets}
 	var primaryTLS sockets.PrimaryTLS
 	// Without a certificate of its own, a gateway in a server's place does about TLS what the primary does.
@@ -203,6 +202,32 @@ func runGateway(ctx context.Context, cfg config.Config, reread secrets.Source, l
 	go watchGatewayKey(ctx, keys, g, log)
 	log.Info("gateway started", "version", version)
 	return g.Run(ctx, listeners)
+}
+
+// listenForClients opens the gateway's ports. In a server's place, follow makes them listen only where that does.
+func listenForClients(ctx context.Context, cfg config.Config, log *slog.Logger) (listeners map[gateway.PortKind]net.Listener, follow func(clientauth.Listening), err error) {
+	listeners = map[gateway.PortKind]net.Listener{}
+	var following []*sockets.Port
+	for i, d := range gatewayPorts {
+		number := uint16(cfg.ServerPort() + i)
+		if cfg.GatewaySockets == "" {
+			listeners[d], err = (&net.ListenConfig{}).Listen(ctx, "tcp", fmt.Sprintf(":%d", number))
+		} else {
+			var port *sockets.Port
+			port, err = sockets.ListenPort(ctx, number)
+			listeners[d], following = port, append(following, port)
+		}
+		if err != nil {
+			return nil, nil, err
+		}
+	}
+	return listeners, func(server clientauth.Listening) {
+		for _, port := range following {
+			if err := port.Follow(ctx, server); err != nil {
+				log.Warn("could not listen where the server does", "err", err)
+			}
+		}
+	}, nil
 }
 
 // gatewaySocket drops root and opens the socket for health checks.

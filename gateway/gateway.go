@@ -20,6 +20,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/internal/connlimit"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
 // Gateway has the sockets, goroutines and clocks around Machine, which decides where clients go. It has a link to each
@@ -53,6 +54,8 @@ type Options struct {
 	// PassesEncryption, if set, tells whether the first port relays a client that asks for encryption. Such clients wait until
 	// that is known.
 	PassesEncryption func() (yes, known bool)
+	// Listening, if set, is told where the server listens, before any client is led there.
+	Listening func(clientauth.Listening)
 	// Advice, if set, returns what to tell a client that has found no primary, or "". That client has not logged in.
 	Advice func(context.Context) string
 
@@ -77,6 +80,7 @@ type Gateway struct {
 	preAuth *connlimit.Limit // server connections held by unauthenticated clients
 
 	clientSockets *clientSockets
+	heardPrimary  atomic.Bool // see followListening
 
 	ownCertificate atomic.Pointer[tls.Certificate] // the user's; nil: clients get the cluster's
 
@@ -192,6 +196,17 @@ func (g *Gateway) Run(ctx context.Context, listeners map[PortKind]net.Listener) 
 		return err
 	}
 	return nil
+}
+
+// followListening passes on where the primary listens. A standby counts until there has been one, as in a standby cluster.
+func (g *Gateway) followListening(u NodeUpdate) {
+	if u.Writes {
+		g.heardPrimary.Store(true)
+	}
+	counts := u.Writes || (u.Reads && !g.heardPrimary.Load())
+	if counts && g.opt.Listening != nil {
+		g.opt.Listening(u.Listening)
+	}
 }
 
 // Primary returns the node that new clients are routed to, or "" if they have to wait.

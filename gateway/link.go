@@ -179,6 +179,7 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 		}
 		g.exposure.learn(m)
 		g.clientSockets.learn(m) // Postgres' TCP settings, for the clients' connections
+		g.followListening(m)
 		g.handleNodeEvent(UpdateReceived{Node: n.Name, Link: id, News: m})
 		if m.Writes && nodes != nil && g.trustsNodeList(n.Name) { // only the primary is sure to know of removals
 			g.removeNodes(nodes)

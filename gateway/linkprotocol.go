@@ -60,6 +60,7 @@ type NodeUpdate struct {
 	Exposed      bool `json:"exposed,omitempty"`       // its sessions may see a commit that is not replicated
 
 	ClientTCP *clientauth.TCPSettings `json:"client_tcp,omitempty"` // of its Postgres; nil: it has none
+	Listening clientauth.Listening    `json:"listening,omitzero"`   // where its Postgres listens, if that serves
 
 	Cancels []RelayedCancel `json:"cancels,omitempty"` // from other gateways
 

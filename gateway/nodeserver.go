@@ -87,6 +87,8 @@ type NodeServer struct {
 	Query func(ctx context.Context, database, sql string) (string, error)
 	// ClientTCP, if set, returns the settings that gateways apply to their clients' connections, or nil.
 	ClientTCP func() *clientauth.TCPSettings
+	// Listening, if set, returns where the running Postgres listens.
+	Listening func() clientauth.Listening
 	// Pulse, if set, paces the heartbeats.
 	Pulse *poll.Pulse
 
@@ -239,6 +241,9 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 		if n.Service, err = h.sampleService(ctx); err == nil {
 			// After the sample: a serving node has already applied its current pg_hba.conf.
 			n.Shut = h.blockedReason(ctx, l, from)
+			if h.Listening != nil {
+				n.Listening = h.Listening()
+			}
 			if heartbeatDue && h.Nodes != nil {
 				sent = h.addMembers(&n, sent)
 			}

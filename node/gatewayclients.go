@@ -21,8 +21,14 @@ import (
 type gatewayClients struct{ n *node }
 
 func (c gatewayClients) check(ctx context.Context, r clientauth.Request) (clientauth.Verdict, error) {
+	// A gateway in the server's place takes clients on IPv4 before it knows where the server listens (PROTOCOL 16.40.b).
+	if c.n.opt.Config.ShareSockets && !c.listening().Hears(r.Client) {
+		return clientauth.Rejected, nil
+	}
 	return c.n.clients.Check(ctx, r)
 }
+
+func (c gatewayClients) listening() clientauth.Listening { return c.n.clients.Listening() }
 
 func (c gatewayClients) screen(ctx context.Context, q clientauth.Screen) (clientauth.Screening, error) {
 	return c.n.clients.Screen(ctx, q)

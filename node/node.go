@@ -222,6 +222,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 	n.gateways.Shut, n.gateways.Nodes, n.gateways.Pulse = n.gatewayTrustProblem, n.links.gatewayNodes, &n.pulse
 	n.gateways.Volumes = n.links.volumes
 	n.gateways.Screen, n.gateways.ClientTCP = gatewayClients{n}.screen, gatewayClients{n}.tcpSettings
+	n.gateways.Listening = gatewayClients{n}.listening
 	if n.opt.Config.AdvertisePort != 0 {
 		n.gateways.DirectPort = n.opt.Config.ServerPort()
 	}

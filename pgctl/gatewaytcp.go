@@ -33,3 +33,11 @@ func (c *GatewayClients) TCPSettings() *clientauth.TCPSettings {
 	}
 	return &last.settings
 }
+
+// Listening returns where the running Postgres listens.
+func (c *GatewayClients) Listening() clientauth.Listening {
+	if c == nil {
+		return clientauth.Listening{}
+	}
+	return conf.Listening(c.p.config.UserSettingsAtStart())
+}

@@ -7,5 +7,5 @@
 // nodes.go finds those directories. Start with clients.go, which takes the container's own clients to the primary. loopback.go lends them the primary's
 // loopback address, and relay.go leads to a primary on another machine. commands.go forwards pgquorum's commands. tls.go gets
 // the server's own certificate for the clients from the network, and advice.go leads from the gateway's errors and log to the nodes.
-// mounts.go passes a mounted pg_hba.conf that was replaced on to them.
+// port.go listens only where the server does. mounts.go passes a mounted pg_hba.conf that was replaced on to them.
 package sockets

@@ -54,6 +54,7 @@ func TestCheckOptions(t *testing.T) {
 		` "-c" "listen_addresses=" "-p" "1"`:    {},
 		` "--hba-file=` + dir + `/pg_hba.conf"`: {},
 		` "-c" "search_path=$user, a b"`:        {has: "-N 5", want: `["postgres", "-N", "5", "-c", "search_path=$$user, a b"]`},
+		` "-h" "0.0.0.0"`:                       {want: `["postgres", "-h", "0.0.0.0"]`},
 		` "-p" "5433"`:                          {want: `["postgres", "-p", "5433"]`},
 		` "-c" "config_file=/etc/my.conf"`:      {want: `"config_file=/etc/my.conf"]`},
 		` "-D" "` + etc + `"`:                   {want: `["postgres", "-D", "` + etc + `"]`},

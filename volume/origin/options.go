@@ -63,8 +63,8 @@ func matters(dir string, o guc.Option) bool {
 	switch {
 	case o.Name == "", refusal != "":
 		return false
-	case o.Name == "listen_addresses": // a node needs the network, and the check of access rules looks at this one
-		return false
+	case o.Name == "listen_addresses": // a node needs the network, and the check of access rules looks at the other restrictions
+		return slices.Contains([]string{"0.0.0.0", "::"}, o.Value)
 	case namesFile:
 		return filepath.Clean(o.Value) != filepath.Join(dir, file)
 	case o.Name == "data_directory": // -D may name a directory that has only the configuration

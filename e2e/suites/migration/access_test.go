@@ -48,6 +48,30 @@ func (p accessProject) await(role string) {
 	}
 }
 
+// TestSwapListensAsTheServer: on a network with both families, a client of a server on IPv4 is refused on IPv6, and so goes on
+// to the name's other address (PROTOCOL 16.40.b).
+func TestSwapListensAsTheServer(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	p := accessProject{harness.NewProject(t, "e2e/testdata/shop", "18")}
+	p.Sh(`sed -i 's|^  db:|&\n    command: [postgres, -c, listen_addresses=0.0.0.0]|' compose.yml
+		printf 'networks: {default: {enable_ipv6: true, ipam: {config: [{subnet: "fd00:%x:%x::/64"}]}}}\n' $RANDOM $RANDOM >>compose.yml
+		docker compose up -d`)
+	const ipv6 = `$(docker inspect -f '{{range .NetworkSettings.Networks}}{{.GlobalIPv6Address}}{{end}}' $(docker compose ps -q db))`
+	refusesIPv6 := func(who string) {
+		p.Await(loginScript("db", "shop"), "admitted")
+		if got, _ := p.Try(loginScript(ipv6, "shop")); !strings.Contains(got, "Connection refused") {
+			t.Fatalf("%s answers on IPv6: %s", who, got)
+		}
+	}
+	refusesIPv6("the single server")
+	p.Swap("--nodes 3")
+	refusesIPv6("the gateway")
+
+	p.Sh(`sed -i 's/listen_addresses=0.0.0.0/"listen_addresses=*"/' compose.yml`)
+	p.Swap("")
+	p.Await(loginScript(ipv6, "shop"), "admitted")
+}
+
 // TestSwapAdmitsNobodyNew: the cluster refuses whom the single server refused, until the user changes that as on a single
 // server (PROTOCOL 9.3.j, 16.10.a, 16.40.a).
 func TestSwapAdmitsNobodyNew(t *testing.T) {
