@@ -54,7 +54,8 @@ func (c Call) awaitStatus(ctx context.Context, a command.Args) int {
 		}
 		if err == nil {
 			c.printStatus(d, a, exitFailure)
-			err = errors.New(why)
+			cause, _, _ := strings.Cut(why, "\n") // the status has the rest, and deploy shows the last line
+			err = errors.New(cause)
 		}
 		return c.fail(fmt.Errorf("gave up waiting for %s after %s (--timeout): %w", goal, limit, err))
 	}
@@ -67,6 +68,8 @@ func obstacleToPrimary(d status.Doc) string {
 		return ""
 	case d.Phase == status.PhaseFollowing:
 		return "a standby cluster has no primary until pgquorum promote"
+	case d.Phase == status.PhaseWaiting: // for an operator, who may have several commands to choose from, each on its own line
+		return d.Forming
 	}
 	lacking, _, _ := strings.Cut(d.Lacking, ". ") // every start passes through this, so leave out the advice for a disaster
 	return strings.ReplaceAll(cmp.Or(d.Forming, d.WayOut, lacking, postgresFailure(d), switchoverPhase(d), "this node knows of no primary"), "\n", ": ")

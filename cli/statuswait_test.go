@@ -35,6 +35,7 @@ func TestStatusWait(t *testing.T) {
 		{"timeout", "--wait --timeout 0", answers{ok(cloning)}, exitFailure, "for redundancy after 0s (--timeout): pg3: cloning"},
 		{"no node starts", "--wait --timeout 0", answers{ok(verdictDocs()["mistyped-option"])}, exitFailure, "(--timeout): pg1, pg2, pg3: postgres exited"},
 		{"no answer", "--wait --timeout 0", answers{away}, exitFailure, "restarting"},
+		{"a question", "--wait", answers{ok(status.Doc{Phase: status.PhaseWaiting, Forming: "run:\none\nor run:\ntwo"}), ok(healthy)}, exitOK, "waiting: run:\none\nor run:\ntwo\n"},
 		{"removed", "--wait", answers{ok(status.Doc{Phase: status.PhaseRemoved, Forming: "it was removed"})}, exitFailure, "it was removed"},
 		{"gateway", "--wait", answers{answer(http.StatusNotFound, status.Outcome{})}, exitFailure, "is a gateway"},
 		{"condition", "--wait 30s", nil, exitUsage, "primary or redundant"},

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/agent/form"
@@ -192,7 +191,7 @@ func (n *node) reportWaiting(last *waitLog, reason waitReason) {
 	now, why := Now(), reason.why
 	if (why != last.why && now > last.at+waitLogMinInterval) || now > last.at+waitLogInterval {
 		last.why, last.at = why, now
-		n.log.Info("formation", "reason", strings.ReplaceAll(why, "\n", ": "))
+		n.log.Info("formation", "reason", why)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"sync"
@@ -190,11 +191,21 @@ func (d *dataMount) question() string {
 	if d == nil || d.n.hasLeader.Load() {
 		return ""
 	}
-	differs := d.differs()
-	if differs == datamount.None {
+	switch differs := d.differs(); {
+	case differs == datamount.None:
 		return ""
+	case d.endsCluster():
+		return d.nodes.Progress(d.stopped())
+	default:
+		return d.nodes.Question(differs, d.stopped())
 	}
-	return d.nodes.Question(differs)
+}
+
+// stopped returns the peers that have not answered their last dial. One that refuses the link has answered.
+func (d *dataMount) stopped() []cluster.NodeName {
+	tr := d.n.tr.Load()
+	refusing := tr.Refusals()
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(tr.Unreached())), func(name cluster.NodeName) bool { return slices.Contains(refusing, name) })
 }
 
 func (d *dataMount) differs() datamount.Difference {
@@ -271,7 +282,7 @@ func (d *dataMount) run(ctx context.Context) error {
 
 func (d *dataMount) runOriginal(ctx context.Context) {
 	var stampedAt walmark.Mark
-	var asked string
+	var asked datamount.Difference
 	told := d.report()
 	for due := d.n.pulse.After(stampInterval); ; {
 		changed := false
@@ -287,9 +298,9 @@ func (d *dataMount) runOriginal(ctx context.Context) {
 		}
 		d.stamp(changed)
 		told = d.tell(told)
-		if question := d.question(); question != asked {
-			asked = question
-			d.logQuestion(question)
+		if differs := d.differs(); differs != asked {
+			asked = differs
+			d.logQuestion(d.question())
 		}
 	}
 }

@@ -277,7 +277,7 @@ func TestOlderRelease(t *testing.T) {
 func TestQuestion(t *testing.T) {
 	nodes := Nodes{Original: "db1", Clones: []cluster.NodeName{"db2", "db3"}}
 	for _, d := range []Difference{Empty, Single, OtherCluster, Older, Newer, Copied} {
-		lines := strings.Split(nodes.Question(d), "\n")
+		lines := strings.Split(nodes.Question(d, nil), "\n")
 		if strings.Contains(lines[0], " . ") {
 			t.Errorf("%s has no words: %s", d, lines[0])
 		}
@@ -285,6 +285,15 @@ func TestQuestion(t *testing.T) {
 			if !slices.Contains(lines, "docker compose "+command) {
 				t.Errorf("%s lacks %s", d, command)
 			}
+		}
+	}
+}
+
+func TestStoppedNodesAreNamed(t *testing.T) {
+	nodes := Nodes{Original: "db1", Clones: []cluster.NodeName{"db2", "db3"}}
+	for _, text := range []string{nodes.Question(Older, nodes.Clones), nodes.Progress(nodes.Clones)} {
+		if !slices.Contains(strings.Split(text, "\n"), "docker compose up -d db2 db3") {
+			t.Errorf("no command starts the clones:\n%s", text)
 		}
 	}
 }

@@ -30,23 +30,17 @@ func (n Nodes) Finding(d Difference) string {
 
 // Question is what a waiting node reports. Each command is on a line of its own. The copy of a project comes first, because
 // either choice would reach the original's clones there.
-func (n Nodes) Question(d Difference) string {
+func (n Nodes) Question(d Difference, stopped []cluster.NodeName) string {
 	clones := cluster.JoinNames(n.Clones, " and ")
 	useMount := "Otherwise, to make what is in this mount the database, and set their data aside:"
-	switch d {
-	case Empty:
-		useMount = "Otherwise, to begin a new, empty database, and set their data aside:"
-	case Single:
-	default: // a member's data is elected, and so starts as a standby
-		useMount = "Otherwise, to make what is in this mount the database, with its unlogged tables emptied, and set their data aside:"
-	}
 	useClones := "To go on with their data, and set aside what is in this mount:"
 	if d == Empty {
+		useMount = "Otherwise, to begin a new, empty database, and set their data aside:"
 		useClones = "To go on with their data, and fill this mount from it:"
 	}
 	run := "docker compose exec " + string(n.Original) + " pgquorum "
 	return strings.Join([]string{
-		n.Finding(d) + ". " + clones + " still have the database, and nothing has been overwritten.",
+		n.Finding(d) + ". " + clones + " still have the database, and nothing has been overwritten." + startFirst(stopped),
 		"If this project is a copy of another, they may still mount that one's directories. To give it clones of its own, " +
 			"run this, and then delete the override file and repeat pgquorum init:",
 		"docker compose down",
@@ -55,4 +49,17 @@ func (n Nodes) Question(d Difference) string {
 		"If the mount was exchanged by mistake, stop the project, put the earlier one back, and run:",
 		"docker compose up -d",
 	}, "\n")
+}
+
+// Progress takes the place of the question while the clones follow pgquorum use mount.
+func (n Nodes) Progress(stopped []cluster.NodeName) string {
+	return "pgquorum use mount is under way: " + cluster.JoinNames(n.Clones, " and ") + " set their data aside, and restart." + startFirst(stopped)
+}
+
+// startFirst names the nodes that do not run, as after an interrupted choice.
+func startFirst(stopped []cluster.NodeName) string {
+	if len(stopped) == 0 {
+		return ""
+	}
+	return "\nThere is no answer from " + cluster.JoinNames(stopped, " and ") + ". First start what has stopped:\ndocker compose up -d " + cluster.JoinNames(stopped, " ")
 }

@@ -133,6 +133,40 @@ func TestMountArchive(t *testing.T) {
 	s.expect(s.exec("pgquorum dump --at latest -d flows -t orders | grep -c ^order-"), strconv.Itoa(s.rows))
 }
 
+// TestMountShutDown puts back the archive of a stopped project, whose unlogged rows a single server would keep (PROTOCOL 9.10).
+func TestMountShutDown(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	s := newMountShop(t, "18")
+	s.start()
+	s.swap("--backup ./backups")
+	s.Sh(s.exec("pgquorum backup --wait"))
+	const addToCache = "insert into cache default values; select count(*), max(id) from cache"
+	s.expect(asApp("create unlogged table cache (id serial); "+addToCache), "1|1")
+	s.down()
+	atNight := s.archive("night")
+	s.Sh("docker compose up -d db")
+	s.has(s.rows, "after the night")
+	s.expect(asApp(addToCache), "2|2")
+
+	s.down()
+	s.putBack("night")
+	s.asks("is older")
+	s.Sh("docker compose stop db3")
+	const status = "{ docker compose exec -T db1 pgquorum status || true; }"
+	s.Await(status, "up -d db3")
+	s.Sh("docker compose exec -dT db1 pgquorum use mount")
+	s.Await(status+" | tr -s ' \\n' ' '", "use mount is under way")
+	s.answer(s.Sh(status), "up -d db") // db2 too, if it is just restarting
+	s.has(atNight, "with the archive")
+	s.expect(asApp(addToCache), "2|2")
+	s.expect(asApp("select timeline_id > 1000 from pg_control_checkpoint()"), "t")
+
+	s.Sh(s.exec("pgquorum backup --wait"))
+	s.work("after the backup")
+	s.Await(s.exec("pgquorum dump --at latest -d flows -t orders | grep -c ^order-"), strconv.Itoa(s.rows))
+	s.failOver()
+}
+
 // TestMountSingleServer puts back an archive from before the swap, in the layout whose mount is the data directory itself.
 func TestMountSingleServer(t *testing.T) {
 	needs.Declare(t, needs.Long)
