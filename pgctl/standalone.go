@@ -193,7 +193,17 @@ func (s Standalone) Release(ctx context.Context) (notes []string, err error) {
 	for _, role := range kept {
 		notes = append(notes, fmt.Sprintf("the role %s stays: DROP ROLE %[1]s names what depends on it", role))
 	}
-	return notes, s.removeFiles()
+	return append(notes, s.placeholderNotes()...), s.removeFiles()
+}
+
+// placeholderNotes names the placeholders of lost logical slots. They stay, or their consumers would skip changes (PROTOCOL 12.10.a).
+func (s Standalone) placeholderNotes() (notes []string) {
+	markers, _ := filepath.Glob(slotServer{p: s.p}.marker("*"))
+	for _, marker := range markers {
+		notes = append(notes, fmt.Sprintf("the logical slot %s was lost, and a physical slot of that name keeps its consumer from skipping changes: "+
+			"have the consumer begin with a new snapshot, and run SELECT pg_drop_replication_slot('%[1]s')", filepath.Base(filepath.Dir(marker))))
+	}
+	return notes
 }
 
 func (s Standalone) removeFiles() error {

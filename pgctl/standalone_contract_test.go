@@ -33,12 +33,13 @@ func TestContractRelease(t *testing.T) {
 	if raised, err := CommitDefaultsOf(a.Postgres).Raise(w.ctx); err != nil || !raised {
 		t.Fatal(raised, err)
 	}
+	w.must(a.GuardLostSlots(w.ctx, []string{"lost"}))
 	w.must(a.Kill())
 	w.must(a.Gone(w.ctx))
 	w.waitFor("the exit", func() bool { return !a.Running() })
 	w.must(os.WriteFile(a.dataFile("standby.signal"), nil, 0o600)) // a restarted primary has it
 	for range 2 {
-		if notes, err := s.Release(w.ctx); err != nil || len(notes) > 0 {
+		if notes, err := s.Release(w.ctx); err != nil || len(notes) != 1 || !strings.Contains(notes[0], "pg_drop_replication_slot('lost')") {
 			t.Fatal(notes, err)
 		}
 	}
@@ -51,7 +52,7 @@ func TestContractRelease(t *testing.T) {
 	got, err := s.run(w.ctx, "postgres", "SELECT "+answerSQL("x")+" FROM (TABLE public.t UNION SELECT slot_name::text FROM pg_replication_slots "+
 		"UNION SELECT unnest(rolconfig) FROM pg_roles WHERE rolname = 'u' "+
 		"UNION SELECT rolname::text FROM pg_roles WHERE rolname !~ '^pg_') a ORDER BY 1\n")
-	if err != nil || !slices.Equal(got, []string{"kept", "mine", "postgres", "synchronous_commit=local", "u"}) {
+	if err != nil || !slices.Equal(got, []string{"kept", "lost", "mine", "postgres", "synchronous_commit=local", "u"}) {
 		t.Error(got, err)
 	}
 }
