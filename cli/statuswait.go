@@ -56,7 +56,8 @@ func (c Call) awaitStatus(ctx context.Context, a command.Args) int {
 		}
 		if err == nil {
 			c.printStatus(d, a, exitFailure)
-			err = errors.New(why)
+			cause, _, _ := strings.Cut(why, "\n") // the status has the rest, and deploy shows the last line
+			err = errors.New(cause)
 		}
 		return c.fail(fmt.Errorf("gave up waiting for %s after %s (--timeout): %w", goal, limit, err))
 	}
@@ -69,6 +70,8 @@ func obstacleToPrimary(d status.Doc) string {
 		return ""
 	case d.Phase == status.PhaseFollowing:
 		return "a standby cluster has no primary until pgquorum promote"
+	case d.Phase == status.PhaseWaiting: // for an operator, who may have several commands to choose from, each on its own line
+		return d.Forming
 	}
 	lacking, _, _ := strings.Cut(d.Lacking, ". ") // every start passes through this, so leave out the advice for a disaster
 	return strings.ReplaceAll(cmp.Or(d.Forming, d.WayOut, lacking, postgresFailure(d), switchoverPhase(d), "this node knows of no primary"), "\n", ": ")
@@ -95,7 +98,7 @@ func (c Call) obstacleToRedundancy(d status.Doc) string {
 	for _, m := range d.Members {
 		needed := m.Name == d.Node || (!d.Redundant && (m.Role != status.RoleLearner || m.Joining))
 		if needed && !slices.Contains([]string{status.StateServing, status.StateStreaming, status.StateVoting}, m.State) {
-			return strings.TrimSuffix(m.Name+": "+stateWord(d, m)+": "+plainWords.Replace(cmp.Or(m.Trouble, taskNote(m))), ": ")
+			return strings.TrimSuffix(m.Name+": "+stateWord(d, m)+": "+plainWords.Replace(cmp.Or(d.ProblemsOn(m.Name).Trouble().String(), m.TaskNote)), ": ")
 		}
 	}
 	single := verdict.SingleNode(d)
@@ -111,14 +114,14 @@ func (c Call) obstacleToRedundancy(d status.Doc) string {
 	if i := slices.IndexFunc(d.Members, func(m status.Member) bool { return m.Joining }); i >= 0 {
 		return d.Members[i].Name + ": does not vote yet"
 	}
-	return strings.TrimPrefix(verdict.Of(d).Redundant, "no, ")
+	return verdict.WhyNotRedundant(d)
 }
 
 // obstacleToFollowing names a node of a standby cluster that does not stream, or returns "".
 func obstacleToFollowing(d status.Doc) string {
 	for _, f := range d.Followers {
 		if f.State != string(cluster.FollowStreaming) {
-			return f.Name + ": " + cmp.Or(f.Trouble, f.Task, f.State)
+			return f.Name + ": " + cmp.Or(d.FollowFailure(f.Name).Trouble().String(), f.Task, f.State)
 		}
 	}
 	return ""

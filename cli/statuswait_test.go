@@ -13,7 +13,7 @@ import (
 
 func TestStatusWait(t *testing.T) {
 	healthy, cloning, replica := docs()["healthy"], docs()["healthy"], docs()["healthy"]
-	cloning.Redundant, cloning.Members[2].State, cloning.Members[2].Task = false, status.StateCloning, "clone: 3 of 9 MB"
+	cloning.Redundant, cloning.Members[2].State, cloning.Members[2].TaskNote = false, status.StateCloning, "3 of 9 MB"
 	replica.Members[1].Role, replica.Members[1].State = status.RoleLearner, status.StateStarting
 	following := func(state string) http.HandlerFunc {
 		return answer(http.StatusOK, status.Doc{Phase: status.PhaseFollowing, Followers: []status.Follower{{Name: "pg1", State: state}}})
@@ -35,6 +35,7 @@ func TestStatusWait(t *testing.T) {
 		{"timeout", "--wait --timeout 0", answers{ok(cloning)}, exitFailure, "for redundancy after 0s (--timeout): pg3: cloning"},
 		{"no node starts", "--wait --timeout 0", answers{ok(verdictDocs()["mistyped-option"])}, exitFailure, "(--timeout): pg1, pg2, pg3: postgres exited"},
 		{"no answer", "--wait --timeout 0", answers{away}, exitFailure, "restarting"},
+		{"a question", "--wait", answers{ok(status.Doc{Phase: status.PhaseWaiting, Forming: "run:\none\nor run:\ntwo"}), ok(healthy)}, exitOK, "waiting: run:\none\nor run:\ntwo\n"},
 		{"removed", "--wait", answers{ok(status.Doc{Phase: status.PhaseRemoved, Forming: "it was removed"})}, exitFailure, "it was removed"},
 		{"gateway", "--wait", answers{answer(http.StatusNotFound, status.Outcome{})}, exitFailure, "is a gateway"},
 		{"condition", "--wait 30s", nil, exitUsage, "primary or redundant"},
@@ -87,15 +88,16 @@ func TestGoodStartIsProgress(t *testing.T) {
 		d := docs()["healthy"]
 		pg2.Name, pg2.Role = "pg2", status.RoleStandby
 		d.Primary, d.Redundant, d.Members[1] = primary, false, pg2
+		d = withProblems(d)
 		printer.show(steps.describe(d, Call{}.obstacleToRedundancy(d), now), now)
 	}
 	see("", status.Member{State: status.StateDown})
 	see("", status.Member{State: status.StateFenced})
 	see("pg1", status.Member{State: status.StateUnreachable})
-	see("pg1", status.Member{State: status.StateCloning, Task: "clone: copying the data"})
+	see("pg1", status.Member{State: status.StateCloning, TaskNote: "copying the data"})
 	see("pg1", status.Member{State: status.StateDown})
 	see("pg1", status.Member{State: status.StateStarting})
-	see("pg1", status.Member{State: status.StateFenced, Task: "fence: disconnecting from the last primary"})
+	see("pg1", status.Member{State: status.StateFenced, TaskNote: "disconnecting from the last primary"})
 	see("pg1", status.Member{State: status.StateCatchingUp})
 	now = now.Add(stepPatience)
 	see("pg1", status.Member{State: status.StateCatchingUp})
