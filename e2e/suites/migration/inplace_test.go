@@ -173,7 +173,7 @@ func TestInPlaceLostHost(t *testing.T) {
 	s.work("after the base backup")
 	s.expectBackedUp()
 	data := s.Sh("sed -n s/^DB_DATA_LOCATION=//p .env")
-	s.Sh(fmt.Sprintf("docker compose kill; docker compose down -v; test -e %s/PG_VERSION; rm -r %[1]s; chown -R 1234 backups", strings.TrimSpace(data)))
+	s.Sh(fmt.Sprintf("docker compose kill; docker compose down -v; test -e %q/PG_VERSION; rm -r %[1]q; chown -R 1234 backups", strings.Trim(data, `"`)))
 	s.SwapAsTyped("--restore latest")
 	s.work("after the restore")
 	s.Sh(s.exec("pgquorum status --wait") + "; " + s.exec("pgquorum backup --wait"))
