@@ -122,6 +122,21 @@ func copyWithWriteback(f *os.File, body io.Reader, buffer []byte) error {
 	}
 }
 
+// listenIn listens on the socket s in a directory, whose path may be longer than a socket's can be.
+func listenIn(dir string) (net.Listener, error) {
+	d, err := os.Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	defer d.Close()
+	ln, err := net.ListenUnix("unix", &net.UnixAddr{Name: fmt.Sprintf("/proc/self/fd/%d/s", d.Fd()), Net: "unix"})
+	if err != nil {
+		return nil, err
+	}
+	ln.SetUnlinkOnClose(false) // it goes with the directory
+	return ln, nil
+}
+
 // StartRecovery returns the settings with which Postgres recovers dir to the target, and serves it the WAL until done is
 // called. program is the pgquorum binary. If corrupt WAL has cut recovery short, done returns a DamageError. Replayed
 // segments are deleted from pg_wal.
@@ -130,7 +145,7 @@ func (p *RestorePlan) StartRecovery(ctx context.Context, dir, program string) (s
 	if err := os.MkdirAll(spool, 0o700); err != nil {
 		return nil, nil, err
 	}
-	ln, err := (&net.ListenConfig{}).Listen(ctx, "unix", filepath.Join(spool, "s"))
+	ln, err := listenIn(spool)
 	if err != nil {
 		return nil, nil, fmt.Errorf("serve WAL for the restore: %w", err)
 	}

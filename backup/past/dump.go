@@ -31,7 +31,7 @@ import (
 // Dump restores a target into a scratch directory, and runs pg_dump on it. client has its arguments, environment and
 // output. Without PGUSER, it logs in as the superuser of that data. It returns the exit code of pg_dump.
 func (j *Job) Dump(ctx context.Context, target backup.RecoveryTarget, dir string, client proc.Spec) (int, error) {
-	client.Env = append(client.Env, "PGHOST="+dir, "PGPORT=5432")
+	client.Env = append(client.Env, "PGHOST=/proc/self/fd/3", "PGPORT=5432") // dir may be longer than a socket's path can be
 	if err := j.tryDumpOptions(ctx, dir, j.Programs.WithPgDump(client, 0, io.Discard)); err != nil {
 		return 0, err
 	}
@@ -58,6 +58,12 @@ func (j *Job) Dump(ctx context.Context, target backup.RecoveryTarget, dir string
 			client.Env = append(client.Env, name+"="+d.superuser)
 		}
 	}
+	sockets, err := os.Open(dir)
+	if err != nil {
+		return 0, err
+	}
+	defer sockets.Close()
+	client.ExtraFiles = []*os.File{sockets}
 	child, err := j.Children.Start(j.Programs.WithPgDump(client, found.Line.Postgres, client.Stderr))
 	if err != nil {
 		return 0, err
@@ -102,7 +108,7 @@ func (d *dataDir) servePrivately(ctx context.Context) (stop func(), err error) {
 	if err := errors.Join(clearDir(d.File("pg_twophase")), durable.Remove(d.File(restored.AutoFile)), os.WriteFile(hba, []byte("local all all trust\n"), 0o600)); err != nil {
 		return nil, err
 	}
-	settings := []string{"listen_addresses=", "port=5432", `unix_socket_directories="` + d.Path + `"`, "hba_file=" + hba, "ident_file=/dev/null", "autovacuum=off", "fsync=off"}
+	settings := []string{"listen_addresses=", "port=5432", "unix_socket_directories=.", "hba_file=" + hba, "ident_file=/dev/null", "autovacuum=off", "fsync=off"}
 	if pgmajors.LoginTriggers.In(d.major) {
 		settings = append(settings, "event_triggers=off")
 	}

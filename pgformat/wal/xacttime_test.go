@@ -12,7 +12,7 @@ import (
 
 // TestFindTargetTime: the transactions of a file are found, also long ones, and also if the file begins with a record
 // that a crash has torn.
-func TestfindTargetTime(t *testing.T) {
+func TestFindTargetTime(t *testing.T) {
 	const file = 1 << 20
 	noon := time.Date(2026, 12, 28, 12, 0, 0, 0, time.UTC)
 	l := newLog(t)
