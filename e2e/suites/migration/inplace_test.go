@@ -54,8 +54,13 @@ func (s *shop) expectFolders(n int) {
 
 // TestInPlace: no failure of the node touches the server or leaves a gap in the backups, and the way back is one file.
 func TestInPlace(t *testing.T) {
-	s := newShopInPlace(t, "17")
-	s.expect(asApp(traces+"; show ssl; show data_directory"), "0\noff\n/var/lib/postgresql/data")
+	const dataDir = "/var/lib/postgresql/data/with/a/path/that/leaves/no/room/for/a/socket"
+	s := newPlainShop(t, "18", func(p *harness.Project) string {
+		p.Sh("printf '%s\\n' 'FROM localhost/library/postgres:18' 'ENV PGDATA=" + dataDir + "' | docker build -q -t " + p.Name + "-deep -")
+		return p.Name + "-deep"
+	})
+	s.swapInPlace()
+	s.expect(asApp(traces+"; show ssl; show data_directory"), "0\noff\n"+dataDir)
 	started := s.Sh(asApp(serverStart))
 
 	s.Sh(s.inServer("kill -STOP " + theNode))
@@ -157,6 +162,7 @@ func TestInPlaceUpgrade(t *testing.T) {
 	s.expectBackedUp()
 	s.expect(asApp(version+"; "+traces), "18\n0")
 
+	s.Sh(s.exec("pgquorum upgrade --finish"))
 	s.Sh("! " + s.exec("pgquorum leave") + " 2>told; grep 'add PGDATA=/var/lib/postgresql/data ' told")
 	s.Sh(`sed -i '/POSTGRES_PASSWORD/a\      - PGDATA=/var/lib/postgresql/data' compose.yml; docker compose up -d`)
 	s.Sh(s.exec("pgquorum leave") + "; rm compose.override.yml; docker compose up -d")

@@ -35,8 +35,10 @@ type project struct {
 }
 
 // startProject starts the single server and the application. The machines get further images.
-func startProject(t *testing.T, images ...string) *project {
-	official := harness.OfficialImage(t, "18")
+func startProject(t *testing.T, images ...string) *project { return startProjectOn(t, "18", images...) }
+
+func startProjectOn(t *testing.T, major string, images ...string) *project {
+	official := harness.OfficialImage(t, major)
 	images = append(images, official, harness.MinifluxImage(t))
 	p := &project{site: startSiteWith(t, debianTesting(t), "com.docker.compose.service=", images, nil), users: map[string]*feedsUser{}}
 	t.Cleanup(func() {
@@ -46,11 +48,14 @@ func startProject(t *testing.T, images ...string) *project {
 	})
 	compose, err := os.ReadFile("e2e/testdata/feeds/compose.yml")
 	p.must(err)
+	if major != "18" {
+		compose = []byte(strings.NewReplacer("postgres:18", "postgres:"+major, "/var/lib/postgresql", "/var/lib/postgresql/data").Replace(string(compose)))
+	}
 	for _, machine := range []string{first, second, third, fourth} {
 		p.sh(machine, "docker tag "+harness.Image()+" pgquorum:18")
 	}
 	// The other machines have the layers of the database's image, which spares the test a transfer, but not its name.
-	p.sh(first, "docker tag "+official+" postgres:18; mkdir -p feeds/'first start'; cd feeds\n"+
+	p.sh(first, "docker tag "+official+" postgres:"+major+"; mkdir -p feeds/'first start'; cd feeds\n"+
 		"echo DB_PASSWORD=hunter2 >.env; echo POSTGRES_USER=feeds >db.env; echo 'CREATE TABLE seed ()' >'first start'/seed.sql\n"+
 		"cat >compose.yml <<'END'\n"+string(compose)+"END\ndocker compose up -d")
 	p.await(first, psql("INSERT INTO api_keys (user_id, token, description) SELECT id, '"+feedsKey+"', 'test' FROM users RETURNING token")+" | grep key")
