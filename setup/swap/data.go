@@ -158,17 +158,19 @@ func (s server) checkPaths() error {
 	return nil
 }
 
-// parseAsNode finds what a node would refuse only when the old server has stopped.
-func (s server) parseAsNode() (config.Config, error) {
-	const anySecret = "8c1f5e0a7b3d9246c8e1f0a5b7d39c2e"
-	environ := []string{"PGQUORUM_PEERS=node", "PGQUORUM_SECRET=" + anySecret, "PGDATA=" + s.nodeDataDir()}
+// parseAsNode finds what a node with these variables of its shape would refuse only when the old server has stopped.
+func (s server) parseAsNode(ofShape ...string) (config.Config, error) {
+	environ := append([]string{"PGDATA=" + s.nodeDataDir()}, ofShape...)
 	for name, text := range s.Environment() {
 		if visible := composefile.Unset(text.Value) == "" && !strings.HasSuffix(name, "_FILE"); visible && name != "PGDATA" {
 			environ = append(environ, name+"="+text.Value)
 		}
 	}
 	cfg, _, err := config.Parse(environ, s.Command, "node", func(string) ([]byte, error) { return nil, nil })
-	return cfg, err
+	if err != nil {
+		return cfg, fmt.Errorf("a node would refuse its settings:\n%w", err)
+	}
+	return cfg, nil
 }
 
 // nodeDataDir differs from the old data directory in every layout, so that the old server cannot start on a node's data.

@@ -37,6 +37,9 @@ type inPlace struct {
 }
 
 func (n inPlace) plan() (Plan, error) {
+	if _, err := n.server.parseAsNode(inPlaceVariable + "=on"); err != nil {
+		return Plan{}, n.refuse(err)
+	}
 	settings, err := n.nodeSettings()
 	if err != nil {
 		return Plan{}, err

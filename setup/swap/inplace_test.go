@@ -90,6 +90,12 @@ func TestInPlaceRestoreBehindOwnStart(t *testing.T) {
 	}
 }
 
+func TestInPlaceBadVariable(t *testing.T) {
+	if _, _, err := changed("environment: [PGQUORUM_TUNA=on]").plan(oneInPlace, "compose.yml"); err == nil || !strings.Contains(err.Error(), "PGQUORUM_TUNA") {
+		t.Error(err)
+	}
+}
+
 func TestPinnedDataDir(t *testing.T) {
 	const immich, mount18 = "image: immich-app/postgres:", "\n    volumes: ['data:/var/lib/postgresql']"
 	for _, c := range []struct{ keys, earlier, want string }{

@@ -157,9 +157,10 @@ func (t *Target) checkBehindGateway() (err error) {
 	if err := t.server.checkPaths(); err != nil {
 		return err
 	}
-	cfg, err := t.server.parseAsNode()
+	const anySecret = "8c1f5e0a7b3d9246c8e1f0a5b7d39c2e"
+	cfg, err := t.server.parseAsNode("PGQUORUM_PEERS=node", "PGQUORUM_SECRET="+anySecret)
 	if err != nil {
-		return fmt.Errorf("a node would refuse its settings:\n%w", err)
+		return err
 	}
 	t.port, t.apiPort = cfg.ServerPort(), cfg.APIPort
 	return nil

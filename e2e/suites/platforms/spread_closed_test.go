@@ -85,6 +85,33 @@ func (p *project) shareBackups() {
 	}
 }
 
+// TestSpreadFromInPlace: the first node refuses the data once, and the node in place is back. Then its cluster and its backups go on.
+func TestSpreadFromInPlace(t *testing.T) {
+	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
+	p := startHardenedProject(t)
+	p.shareBackups()
+	const inPlace = "docker compose exec -T db pgquorum status --wait --timeout 30s && grep IN_PLACE compose.override.yml"
+	p.sh(first, "echo 'services: {db: {command: -p 5544 -c work_mem=9MB}}' >~/more.yml")
+	p.run(first, initLine+" --backup "+sharedBackups+" >/dev/null; docker compose -f compose.yml -f compose.override.yml -f ~/more.yml up -d")
+	p.await(first, inPlace)
+	p.run(first, "docker compose exec -T db pgquorum backup --wait")
+	earlierBackup := p.oldestBaseBackup(first)
+	p.run(first, asApp("INSERT INTO notes VALUES ('in place')"))
+
+	p.run(first, initHosts("10.0.0.1,10.0.0.2,10.0.0.3")+failingDeploy, "work_mem", "the single server runs again")
+	p.await(first, inPlace)
+	p.run(first, asApp("INSERT INTO notes VALUES ('refused')"))
+
+	p.run(first, deployLine)
+	p.sh(second, "docker compose up -d")
+	p.run(second, nodeCommand+"switchover db2; "+asApp("INSERT INTO notes VALUES ('spread')"))
+	p.run(second, nodeCommand+"dump --at latest -d feeds -t notes", `\nplain\nin place\nrefused\nspread\n`)
+	p.run(second, nodeCommand+"backups | grep -c 'restorable from'", `^1\n$`)
+	if now := p.oldestBaseBackup(second); now != earlierBackup {
+		t.Errorf("the oldest base backup was %s, and is %s", earlierBackup, now)
+	}
+}
+
 // startHardenedProject starts the single server on the first machine, with one row.
 func startHardenedProject(t *testing.T) *project {
 	official := harness.OfficialImage(t, "18")
