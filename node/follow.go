@@ -96,6 +96,11 @@ func (n *node) openFollower(p *pgctl.Postgres) (err error) {
 	if (n.opt.Agent.Learner && n.demotion.last == nil) || n.opt.Old.Waits != "" || n.opt.Old.Adopt != "" {
 		address = ""
 	}
+	if n.inPlace != nil && address != "" && !raft.Exists(n.raftDir()) {
+		if address, err = n.inPlace.addressToFollow(address, n.opt.Postgres); err != nil {
+			return err
+		}
+	}
 	opened := Now()
 	n.follower, err = follow.Open(follow.Options{
 		Address: address, Delay: cfg.FollowDelay, Postgres: p, DataDir: n.opt.Postgres.DataDir, StateDir: n.opt.Postgres.StateDir, Log: n.log,
@@ -114,6 +119,11 @@ func (n *node) hasFollowed() bool { return n.follower != nil && n.follower.Begun
 
 // deriveFollowSeed makes what stands for the cluster's seed until there is a cluster.
 func (n *node) deriveFollowSeed(secret certs.Key) (err error) {
+	if n.opt.Config.InPlace { // its secret differs at each start, and the name of its slot on the source must not
+		if secret.Clean, err = n.files.lastingSecret(); err != nil {
+			return err
+		}
+	}
 	n.followSeed, err = certs.Password(secret.Clean, "standby cluster")
 	return err
 }

@@ -5,9 +5,12 @@ package node
 import (
 	"context"
 	"errors"
+	"path/filepath"
 	"sync/atomic"
 
 	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/follow"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/proc"
 	"github.com/pgquorum/pgquorum/node/guardian"
 	"github.com/pgquorum/pgquorum/pgctl"
@@ -32,6 +35,16 @@ func (p *inPlace) taskFailed(ctx context.Context, kind agent.TaskKind, err error
 	}
 	p.fail(err)
 	<-ctx.Done()
+}
+
+// addressToFollow returns "" if the volume has the user's own data, which serves as before.
+func (p *inPlace) addressToFollow(address string, o pgctl.Options) (string, error) {
+	hasFollowed := fsinfo.HasEntry(filepath.Join(o.StateDir, follow.RecordFile))
+	if !hasFollowed && fsinfo.HasEntry(filepath.Join(o.DataDir, "PG_VERSION")) {
+		o.Log.Warn("PGQUORUM_FOLLOW is ignored, because this volume has data")
+		return "", nil
+	}
+	return address, p.pg.BeginExchange()
 }
 
 // reportInPlace tells the guardian how the node has ended.

@@ -133,6 +133,17 @@ func (s *stateFiles) seed() string {
 	return rand.Text()
 }
 
+// lastingSecret returns a random value that stays with the volume.
+func (s *stateFiles) lastingSecret() ([]byte, error) {
+	const name = "secret.json"
+	secret := rand.Text()
+	err := s.read(name, &secret)
+	if errors.Is(err, os.ErrNotExist) {
+		err = s.write(name, secret)
+	}
+	return []byte(secret), err
+}
+
 // saveRecovery writes the genesis of the cluster that replaces this node's at the next start.
 func (s *stateFiles) saveRecovery(g genesisFile) error { return s.write(recoveryFile, g) }
 

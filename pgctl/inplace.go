@@ -72,12 +72,27 @@ func (p InPlace) Recover(ctx context.Context) error {
 	if dir := cmp.Or(p.config.UserSettings()["data_directory"], p.config.Args.DataDir); dir != "" && !fsinfo.Same(dir, p.opt.DataDir) {
 		return fmt.Errorf("the server's data is in %s, and not in PGDATA: set PGDATA to that", dir)
 	}
+	// Only a server that serves clients is taken over.
+	if pid := RunningPostmaster(p.opt.DataDir); pid != 0 && p.dir.Exchanges() {
+		left := proc.Watch(pid, "postgres")
+		if err := left.Signal(syscall.SIGINT); err != nil {
+			return err
+		}
+		if _, err := left.Wait(ctx); err != nil {
+			return err
+		}
+	}
 	return p.Postgres.Recover(ctx)
+}
+
+// BeginExchange records that the plain server must not start until a primary has run again.
+func (p InPlace) BeginExchange() error {
+	return durable.WriteFile(p.stateFile(datadir.ExchangeFile), nil)
 }
 
 // Stop is the stop before an exchange of the data.
 func (p InPlace) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
-	if err := durable.WriteFile(p.stateFile(datadir.ExchangeFile), nil); err != nil {
+	if err := p.BeginExchange(); err != nil {
 		return Stopped{}, err
 	}
 	return p.Postgres.Stop(ctx, spec)
@@ -110,7 +125,7 @@ func (p InPlace) Start(ctx context.Context, spec StartSpec) error {
 	var err error
 	switch {
 	case spec.Recovery:
-		err = durable.WriteFile(p.stateFile(datadir.ExchangeFile), nil)
+		err = p.BeginExchange()
 	case p.borrowedRole() == "":
 		err = p.Prepare(ctx)
 	}

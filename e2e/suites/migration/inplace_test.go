@@ -186,3 +186,32 @@ func TestInPlaceLostHost(t *testing.T) {
 	s.expectBackedUp()
 	s.expect(asApp(traces), "0")
 }
+
+// TestInPlaceFollows moves in from a running server. Neither a restart nor a crash of the node leaves a second slot there.
+func TestInPlaceFollows(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	s := newPlainShop(t, "17", func(*harness.Project) string { return "localhost/library/postgres:17" })
+	const onSource = "docker compose exec -T -e PGHOST=old app psql -XAtqw -c "
+	s.Sh(`docker compose down; sed -i 's/^  db:/  old:/; s/^volumes:.*/volumes: {data: {}, new: {}}/' compose.yml
+		sed -i '/^  app:/i\  db:\n    image: localhost/library/postgres:17\n    volumes: ["new:/var/lib/postgresql/data"]' compose.yml
+		docker compose up -d old app
+		docker run --rm -v "$PWD:/out" pgquorum:18 init --from compose.yml --service db --backup ./backups
+		echo PGQUORUM_FOLLOW=postgresql://postgres:owner@old >>pgquorum-db/settings.env`)
+	s.Await(onSource+"'select 1'", "1")
+	s.Sh(`docker compose exec -T old sh -c 'echo host replication all all scram-sha-256 >>$PGDATA/pg_hba.conf'; ` + onSource + "'select pg_reload_conf()'")
+	for _, event := range []string{"docker compose up -d", "docker compose restart db", s.inServer("kill -KILL " + theNode)} {
+		s.Sh(event)
+		s.rows++
+		s.Sh(fmt.Sprintf(onSource+`"insert into orders values ('order-%d')"`, s.rows))
+		s.Await(asApp("select count(*) from orders"), strconv.Itoa(s.rows))
+		s.Await(s.exec("pgquorum status --wait"), "standby cluster")
+	}
+	s.expect(onSource+"'select count(*) from pg_replication_slots'", "1")
+	s.Sh("docker compose stop old; " + s.exec("pgquorum promote"))
+	s.work("after the promotion")
+	s.Sh("docker compose restart db")
+	s.work("after a restart")
+	s.Sh(s.exec("pgquorum status --wait") + "; " + s.exec("pgquorum backup --wait"))
+	s.expectBackedUp()
+	s.expect(asApp(traces), "0")
+}
