@@ -5,6 +5,8 @@
 package platforms
 
 import (
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -33,6 +35,8 @@ const (
 	rejected = `pg_hba.conf rejects connection`
 	// howSeen prints the address at which Postgres sees a client, and whether it has TLS.
 	howSeen = "SELECT host(inet_client_addr()), ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()"
+	// tunnelsPID prints the process of a node that serves the tunnels.
+	tunnelsPID = `grep -lz "^tunnels$" /proc/[0-9]*/cmdline | cut -d/ -f3`
 )
 
 // asStranger reads the table from a container that is not of the project. It has the password.
@@ -65,6 +69,7 @@ func TestSpreadPerimeter(t *testing.T) {
 
 	p.checkStrangers()
 	p.checkTunnels()
+	p.checkBusyTunnels()
 	p.checkRulesOfMachines()
 
 	p.sh(first, "echo PGQUORUM_ADMIT=10.0.0.4 >>pgquorum-db/settings.env; "+deployLine)
@@ -130,14 +135,45 @@ func (p *project) checkTunnels() {
 	p.run(second, `docker compose exec -T -e PGPASSWORD=weak db-node pgquorum psql -XAtw -c "`+howSeen+`"`, `^127.74.0.2\|t\n$`)
 
 	// A session outlasts the process that serves its tunnel, which is not PID 1.
-	const tunnels = `grep -lz '^tunnels$' /proc/[0-9]*/cmdline | cut -d/ -f3`
 	p.sh(second, `docker compose exec -d app sh -c "{ echo 'SELECT 1;'; until [ -e /tmp/go ]; do sleep 1; done; echo 'TABLE notes;'; } | PGAPPNAME=waits psql -XAt >/tmp/said 2>&1"`)
 	const waiting = "SELECT pid FROM pg_stat_activity WHERE application_name = 'waits' AND query = 'SELECT 1;'"
 	p.await(first, asApp(waiting)+" | grep .")
 	p.run(first, nodeCommand+"client $("+asApp(waiting)+")", `serves 172\..* through the gateway at 10.0.0.2\n`)
-	p.sh(first, "docker compose exec -T db-node sh -ec 'kill -KILL $("+strings.ReplaceAll(tunnels, "'", `"`)+")'")
+	p.sh(first, "docker compose exec -T db-node sh -ec 'kill -KILL $("+tunnelsPID+")'")
 	p.await(first, "[ -z \"$("+asApp(waiting)+")\" ]")
 	p.await(second, "docker compose exec -T app sh -c 'touch /tmp/go; cat /tmp/said; grep -q private /tmp/said'")
+}
+
+// checkBusyTunnels: clients that read as fast as they can cost the primary no lease, because PID 1 has none of their connections.
+func (p *project) checkBusyTunnels() {
+	p.t.Helper()
+	const (
+		clients = 48
+		onNode  = "docker compose exec -T --privileged db-node sh -ec "
+		sent    = onNode + `'cat /sys/class/net/eth0/statistics/tx_bytes'`
+		busy    = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pgbench' AND client_addr = '127.74.0.2'"
+		leases  = nodeCommand + `status --json | grep '^  "epoch"'; docker compose logs db-node | grep -c 'postgres is suspended\|lease lost' || true`
+	)
+	before, sentBefore := p.sh(first, leases), strings.TrimSpace(p.sh(first, sent))
+	p.sh(second, fmt.Sprintf(`docker compose exec -d app sh -c "echo \"SELECT repeat('x', 1000000)\" >/tmp/bulk.sql; `+
+		`echo \$\$ >/tmp/pgbench.pid; exec pgbench -n -f /tmp/bulk.sql -c %d -j 4 -T 3600"`, clients))
+	allBusy := fmt.Sprintf("[ $(%s) = %d ]", asApp(busy), clients)
+	p.await(first, allBusy)
+	p.await(first, "[ $(($("+sent+") - "+sentBefore+")) -gt 2000000000 ]")
+
+	sockets := func(pid string) []string {
+		return strings.Fields(p.sh(first, onNode+`'ls -l /proc/`+pid+`/fd | grep -o "socket:.*"'`))
+	}
+	ofTunnels, ofPID1 := sockets("$("+tunnelsPID+")"), sockets("1")
+	shared := slices.DeleteFunc(slices.Clone(ofPID1), func(s string) bool { return !slices.Contains(ofTunnels, s) })
+	if len(ofTunnels) < 2*clients || len(ofPID1) >= clients || len(shared) > 1 { // both have the queue by which tunnels are passed on
+		p.t.Errorf("with %d clients, the tunnels have the sockets %s, and PID 1 has %s", clients, ofTunnels, ofPID1)
+	}
+	p.sh(first, allBusy)
+	p.sh(second, `docker compose exec -T app sh -c 'kill $(cat /tmp/pgbench.pid)'`)
+	if after := p.sh(first, leases); after != before || !strings.Contains(before, "epoch") {
+		p.t.Errorf("the epoch and the number of lapsed leases were\n%s\nand are\n%s", before, after)
+	}
 }
 
 // checkRulesOfMachines: rules for a machine's address hold for its gateway, and those for the node's surroundings do not.
