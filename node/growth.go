@@ -32,7 +32,8 @@ func (n *node) grow(ctx context.Context) (stopped bool, err error) {
 		if why == "" {
 			why = withdrawn
 		}
-		n.reportWaiting(&logged, waitReason{why: "form a cluster: " + why})
+		// As in a bootstrap, because the script deploy knows a refusal by these words.
+		n.reportWaiting(&logged, waitReason{why: "form a cluster: waiting for " + string(n.opt.Agent.Name) + ": " + why})
 		select {
 		case <-ctx.Done():
 			return true, nil
