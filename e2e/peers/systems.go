@@ -81,7 +81,7 @@ var (
 		entry: "pg1/postgres?sslmode=require", ready: shellCommand{"pg1", "pg_isready -h pg1"},
 	}
 	Swaps = []System{
-		swap("a swap with one node", "pg1", shellCommand{"gateway", "pgquorum health --ready"}),
+		swap("one node behind a gateway", "pg1", shellCommand{"gateway", "pgquorum health --ready"}),
 		swap("a swap with three nodes", "pg1,pg2,pg3", reportsRedundant),
 	}
 )
