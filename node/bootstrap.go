@@ -60,6 +60,11 @@ func (n *node) bootstrap(ctx context.Context) (stopped bool, err error) {
 	if raft.Exists(n.raftDir()) {
 		return false, nil
 	}
+	return n.formOrJoin(ctx)
+}
+
+// formOrJoin is for a node without raft state.
+func (n *node) formOrJoin(ctx context.Context) (stopped bool, err error) {
 	if n.inPlace != nil && n.opt.Config.AdoptChecksums && fsinfo.HasEntry(filepath.Join(n.opt.Postgres.DataDir, "PG_VERSION")) {
 		if stopped, err := n.adoption.enableChecksums(ctx); stopped || err != nil {
 			return stopped, err

@@ -24,11 +24,9 @@ import (
 func (s *localServer) maintain(ctx context.Context, t agent.Task) (agent.Result, error) {
 	// Barred is why other nodes could not follow this one. The first reason found is reported.
 	r := agent.Result{Barred: s.pg.BlockingSetting()}
-	if st := s.n.fsm.State(); st == nil || st.Config().Version == 0 { // later, ConfigStatus has the differences
-	}
 	var err, checkErr, raiseErr error
 	r.Problems, checkErr = s.pg.Problems(ctx, t.Primary) // first: they may make the next steps fail
-	if t.Primary && s.n.inPlace == nil {                 // no standby is waited for
+	if t.Primary && s.n.inPlace == nil {
 		r.Raised, raiseErr = s.maintainSyncCommit(ctx, t.Settings.Async)
 	}
 	if r.Kept, err = s.pg.EnsureSlots(ctx, t.Members); err == nil { // Kept is the WAL retained for absent members

@@ -53,6 +53,8 @@ type Guardian struct {
 	Log      *slog.Logger
 	Node     proc.Spec
 	Volume   Volume
+	// Patient lifts the limit of a start, because the user has ordered work that reads all data first.
+	Patient bool
 	// Explain answers for the status, and calls the webhook, until ctx ends.
 	Explain func(ctx context.Context, why string, serves bool)
 
@@ -147,10 +149,11 @@ func (g *Guardian) watch(node *proc.Child) (killed string) {
 		case <-headStart:
 			g.signalServer(syscall.SIGINT)
 		case <-check:
+			works := runsPostgres()
 			switch {
-			case g.stopping && runsPostgres():
+			case g.stopping && works:
 				check = time.After(tidyLimit)
-			case g.stopping || (!runsPostgres() && g.Volume.NoPlain() == ""):
+			case g.stopping || (!works && !g.Patient && g.Volume.NoPlain() == ""):
 				killed = "it has not started Postgres within " + startLimit.String()
 				_ = node.Kill()
 			}
