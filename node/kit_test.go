@@ -37,6 +37,7 @@ func TestKitSaver(t *testing.T) {
 				running: func() bool { return time.Since(began) >= c.runs },
 				serving: func() bool { return time.Since(began) >= c.serves },
 				log:     slog.New(slog.DiscardHandler),
+				grace:   kitGrace,
 			}
 			k.save = func(ctx context.Context) error {
 				if c.failures > 0 {

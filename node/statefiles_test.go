@@ -60,7 +60,7 @@ func TestRolledBackIsKept(t *testing.T) {
 	if n = start(); (&cluster.Member{Boot: boots[0]}).MayLink(n.opt.Agent.Boots) {
 		t.Error("the others accept it")
 	}
-	if err := n.files.saveRecovery(genesisFile{ClusterID: "new"}); err != nil {
+	if err := n.files.saveRecovery(genesisFile{ClusterID: "new", State: (&cluster.State{Level: 1, Phase: cluster.PhaseElecting}).Encode()}); err != nil {
 		t.Fatal(err)
 	}
 	if start().opt.Agent.Boots == nil {

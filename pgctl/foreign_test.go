@@ -6,7 +6,11 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
+
+func memberArgs(p *Postgres) []string { return p.newConfig(conf.Args{}).FileArgs() }
 
 // TestStartedExternally: a server that a member did not start is known by its command line, and only if postmaster.opts
 // is complete.
@@ -14,7 +18,7 @@ func TestStartedExternally(t *testing.T) {
 	dir := t.TempDir()
 	p := &Postgres{opt: Options{DataDir: dir, StateDir: "/my/state"}}
 	bin := `/usr/lib/postgresql/18/bin/postgres "`
-	own := bin + strings.Join(p.config.FileArgs(), `" "`) + "\"\n"
+	own := bin + strings.Join(memberArgs(p), `" "`) + "\"\n"
 	for line, want := range map[string]bool{
 		"": false, own: false, bin[:len(bin)-2] + "\n": true, bin + "-c\" \"config_file=/etc/pgquorum/postgresql.conf\"\n": true, bin: false,
 	} {
@@ -30,7 +34,7 @@ func TestStartedExternally(t *testing.T) {
 // TestNoStartBesideAnotherServer: that is known from the files alone, so also after a restart of this node.
 func TestNoStartBesideAnotherServer(t *testing.T) {
 	p := &Postgres{opt: Options{DataDir: t.TempDir(), StateDir: "/my/state"}}
-	own, other := `postgres "`+strings.Join(p.config.FileArgs(), `" "`)+"\"\n", "postgres\n"
+	own, other := `postgres "`+strings.Join(memberArgs(p), `" "`)+"\"\n", "postgres\n"
 	for _, c := range []struct {
 		note, pid string
 		alone     bool

@@ -237,7 +237,7 @@ func TestExtension(t *testing.T) {
 	s.check(t, file, Job{}, false)
 	s.want(t)
 	ask := func(context.Context, string, string) ([][]string, error) { return nil, errors.New("no answer") }
-	if _, err := Check(t.Context(), Params{Ask: ask, File: file}, &versions.Findings{}); err == nil {
+	if _, err := Check(t.Context(), Params{Ask: ask, File: file, Role: "repl"}, &versions.Findings{}); err == nil {
 		t.Error("a failed query is not reported")
 	}
 }
