@@ -159,20 +159,22 @@ const archiveBySidecar = inApp + "tar -C /source -cf /dumps/volume.tar ."
 
 // putArchiveBack undoes a mistake with the archive that a sidecar has made.
 func (s *shop) putArchiveBack() {
-	if s.hasOverride { // the backups may begin anew afterwards
-		s.checkBackups(s.wasPutBack)
-	}
+	s.checkBackups() // they begin anew afterwards
 	before := s.plain.Sh(asApp(ordersInShort))
 	s.run("docker compose stop db", archiveBySidecar, "docker compose start db")
 	s.awaitServer()
 	s.run(asApp(deleteOrders), "docker compose down", s.unpack(), up)
-	s.wasPutBack = true
 	s.awaitServer()
 	s.expect(asApp(ordersInShort), before)
+	s.awaitQuestion()
+	if s.hasOverride {
+		s.swapped.Sh(inDB + takeOver)
+	}
 }
 
 // copyProject tries something in a copy of the directory and the volume, beside the original.
 func (s *shop) copyProject() {
+	s.checkBackups() // without any, the copy would have nothing to ask
 	before := s.plain.Sh(asApp(ordersInShort))
 	s.run("docker compose stop db", archiveBySidecar)
 	trial := newTwins(s.t, s.image.major)
@@ -189,9 +191,7 @@ func (s *shop) copyProject() {
 	trial.run(asApp(deleteOrders))
 	s.run(up)
 	trial.judge()
-	if trial.hasOverride {
-		trial.checkBackups(true)
-	}
+	trial.awaitQuestion()
 	trial.run("docker compose down -v -t 0")
 	s.awaitServer()
 	s.expect(asApp(ordersInShort), before)

@@ -56,7 +56,7 @@ func play(t *testing.T, f family, user string, n int) {
 		s.step(name, habits[name])
 	}
 	s.placeOrders()
-	s.checkBackups(s.wasPutBack)
+	s.checkBackups()
 }
 
 // series returns the steps in the seed's order, or those of PGQ_HABITS. The swap comes first, unless that names it.

@@ -49,9 +49,8 @@ type shop struct {
 	options       []string // of the server, after the image's own
 	commandInFile bool     // the options are in the compose file, and not only in the image's CMD
 
-	steps      int
-	orders     int  // the number of the last
-	wasPutBack bool // the volume comes from an archive
+	steps  int
+	orders int // the number of the last
 }
 
 // newShop starts both twins as plain projects. The seed chooses how they are laid out.

@@ -132,27 +132,32 @@ func (tw *twins) awaitSwapped(what string, check func() error) {
 }
 
 // checkBackups restores the swapped twin's orders, which must be those of the plain one. It orders no base backup, which
-// would hide a gap in the WAL. If the volume is a copy, the status may first ask for a take-over.
-func (tw *twins) checkBackups(isCopy bool) {
+// would hide a gap in the WAL.
+func (tw *twins) checkBackups() {
 	tw.t.Helper()
-	const takeOver = "pgquorum backup --take-over"
+	if !tw.hasOverride {
+		return
+	}
 	want := tw.plain.Sh(asApp("select id from orders order by id"))
 	tw.awaitSwapped("the last rows in the backups", func() error {
-		said, err := tw.swapped.Try(status)
-		if err == nil && isCopy && strings.Contains(said, takeOver) {
-			tw.t.Log("the status asks for", takeOver)
-			_, err = tw.swapped.Try(inDB + takeOver + " --wait")
-		}
-		if err != nil {
-			return err
-		}
 		got, err := tw.swapped.Try(inDB + "pgquorum dump --at latest -d shop -t orders | grep -xE '[0-9]+' | sort -n")
 		if err == nil && got != want {
 			err = fmt.Errorf("they lack (-) or add (+):\n%s", harness.FirstLines(harness.DiffLines(want+"\n", got+"\n"), 10))
 		}
 		if err != nil {
-			return fmt.Errorf("%w\nthe status: %s", err, said)
+			said, _ := tw.swapped.Try(inDB + "pgquorum status")
+			return fmt.Errorf("%w\n%s", err, said)
 		}
 		return nil
 	})
+}
+
+const takeOver = "pgquorum backup --take-over"
+
+// awaitQuestion waits until the status asks whether a copied volume is the original. Until then it takes no backups.
+func (tw *twins) awaitQuestion() {
+	tw.t.Helper()
+	if tw.hasOverride {
+		tw.swapped.Await(status, takeOver)
+	}
 }
