@@ -23,6 +23,11 @@ var additions = []addition{
 	{fact: `\+ file /pgquorum(-cluster|\.config) `, stays: true}, // the node's state
 	{fact: `[-+] setting wal_keep_size `},                        // holds WAL for the backups
 	{fact: `[-+] setting config_file `},                          // a generated file, which includes the user's
+
+	// If the user's rules keep pgquorum out, a copy of them has a peer rule in front, for the owner of the server's files.
+	{fact: `[-+] setting (hba|ident)_file `},
+	{fact: `\+ rule local \{all,replication} \{\w+} +peer \{map=pgquorum}`},
+	{fact: `(- owner's socket login: .*no password supplied|\+ owner's socket login: \d+)`},
 }
 
 // faults returns the differences between two lists of facts that are no additions.
