@@ -21,6 +21,7 @@ type addition struct {
 // additions is all that a swap may change. Any other difference is a fault of the product.
 var additions = []addition{
 	{fact: `\+ file /pgquorum(-cluster|\.config) `, stays: true}, // the node's state
+	{fact: `\+ socket /pgquorum[/ ]`, stays: true},               // its private runtime directory, if it starts without root
 	{fact: `[-+] setting wal_keep_size `},                        // holds WAL for the backups
 	{fact: `[-+] setting config_file `},                          // a generated file, which includes the user's
 
