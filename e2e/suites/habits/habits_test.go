@@ -282,13 +282,13 @@ func (s *shop) releaseCommand() {
 	s.await(asApp("show max_prepared_transactions"), value)
 }
 
-// releaseExtension takes an image whose command preloads one more library. Nobody repeats init.
+// releaseExtension takes an image whose command preloads more libraries. Nobody repeats init.
 func (s *shop) releaseExtension() {
-	libraries := strings.TrimPrefix(s.plain.Sh(asApp("show shared_preload_libraries"))+",pg_stat_statements,auto_explain", ",")
+	libraries := strings.TrimPrefix(s.plain.Sh(asApp("show shared_preload_libraries"))+",pg_stat_statements,auth_delay", ",")
 	s.options = append(s.options, "-c", "shared_preload_libraries="+libraries)
 	s.commandInFile, s.file.Command = s.image.getsEntrypoint, nil
 	s.publish()
 	s.run(up)
 	s.awaitServer()
-	s.expect(asApp("create extension if not exists pg_stat_statements", "select count(*) > 0 from pg_stat_statements", "show auto_explain.log_analyze"), "t\noff")
+	s.expect(asApp("create extension if not exists pg_stat_statements", "select count(*) > 0 from pg_stat_statements", "show auth_delay.milliseconds"), "t\n0")
 }
