@@ -37,7 +37,7 @@ func TestEveryStep(t *testing.T) {
 	step("the upgrade", "docker tag "+newer+" postgres:18; sed -i s/postgres:15/postgres:18/ compose.yml\n"+p.block("swap-upgrade"), "upgraded to Postgres 18")
 	step("three machines", p.block("spread"))
 	p.run(first, p.block("spread-status"), `redundant +yes`)
-	p.run(first, nodeCommand+"switchover db2")
+	p.run(first, nodeCommand+"upgrade --finish; "+nodeCommand+"switchover db2")
 
 	step("PGDATA for the plain server", `sed -i '/POSTGRES_PASSWORD/a\      PGDATA: /var/lib/postgresql/data' compose.yml; `+initLine+"; "+deployLine)
 	p.leave(first, first)
