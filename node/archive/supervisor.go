@@ -26,6 +26,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/proc"
 	"github.com/pgquorum/pgquorum/internal/subprocess"
 	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 )
 
 // Backups run in a child process, so that their load cannot delay the renewal of the primary's lease. This is PID 1's
@@ -201,7 +202,7 @@ func (k *Supervisor) spawn() (*proc.Child, *os.File, error) {
 		Node:    string(pg.Node),
 		DataDir: pg.DataDir, TrialDir: filepath.Join(pg.StateDir, "trial"),
 		CopyFile: filepath.Join(pg.StateDir, "backups-refused"), Program: program,
-		VolumeFile: filepath.Join(pg.StateDir, "backups-volume"), NoTrial: !cfg.BackupTrial, StoreFile: k.StoreFile,
+		VolumeFile: filepath.Join(pg.StateDir, datadir.BirthFile), NoTrial: !cfg.BackupTrial, StoreFile: k.StoreFile,
 		KeepMonthly: cfg.BackupKeepMonthly, KeepEarlier: cfg.BackupKeepEarlier, OnChange: cfg.BackupSchedule == "change",
 		StateDir: pg.StateDir, BinDir: pg.BinDir, Major: k.Major, LogLevel: loglevel.Name(), LogFormat: cfg.LogFormat,
 		EndLimit: k.finalArchiveTimeout(), DailyTime: cfg.BackupTime,

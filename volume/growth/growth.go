@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/internal/durable"
 	"github.com/pgquorum/pgquorum/internal/fsinfo"
+	"github.com/pgquorum/pgquorum/internal/mounts"
 	"github.com/pgquorum/pgquorum/pgctl/data/adopted"
 	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 )
@@ -56,6 +57,9 @@ func (v Volume) MoveState(from string) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+	if err == nil {
+		err = v.carryBirth(state)
+	}
 	if err != nil {
 		return err
 	}
@@ -78,4 +82,14 @@ func (v Volume) MoveState(from string) error {
 	}
 	_ = syscall.Rmdir(filepath.Dir(state)) // on the mount of Postgres 17, it is the new node's directory too
 	return nil
+}
+
+// carryBirth keeps the backups from taking the new state directory for a copy. A volume that was one stays one.
+func (v Volume) carryBirth(state string) error {
+	file := filepath.Join(state, datadir.BirthFile)
+	recorded, _ := os.ReadFile(file) // without backups there is none
+	if len(recorded) == 0 || string(recorded) != mounts.BirthTime(state) {
+		return nil
+	}
+	return durable.WriteFile(file, []byte(mounts.BirthTime(v.StateDir)))
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/internal/fsinfo"
+	"github.com/pgquorum/pgquorum/internal/mounts"
 	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 )
 
@@ -52,11 +53,13 @@ func TestPlan(t *testing.T) {
 // TestMoveStateResumes begins after a crash that has left the identity moved, and nothing else.
 func TestMoveStateResumes(t *testing.T) {
 	v, from, state := newVolume(t)
+	write(t, mounts.BirthTime(state), state, datadir.BirthFile)
 	if err := errors.Join(os.Rename(state+"/identity.json", v.StateDir+"/identity.json"), v.MoveState(from), v.MoveState(from)); err != nil {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]string{
 		v.StateDir + "/identity.json": "in place", v.StateDir + "/raft/log": "in place", v.StateDir + "/origin.json": "new",
+		v.StateDir + "/" + datadir.BirthFile:     mounts.BirthTime(v.StateDir),
 		v.DataDir + ".old-1-in-place/PG_VERSION": "in place", v.StateDir + "/" + datadir.AlternateFile: "", v.StateDir + "/pg/postgresql.conf": "",
 	} {
 		if text, _ := os.ReadFile(path); string(text) != want {

@@ -24,6 +24,9 @@ func Sibling(dataDir, stateDir, kind string) string {
 	return dataDir + "." + kind
 }
 
+// BirthFile has the creation time of the state directory in which the backups were last taken. A copy has another.
+const BirthFile = "backups-volume"
+
 // ExchangeFile is in the state directory of a node in place from the stop before an exchange of its data until a primary
 // runs again. standby.signal is then the node's, and not the user's.
 const ExchangeFile = "exchanging"
