@@ -28,8 +28,12 @@ func (m *member) tryRunDir(dir string) bool {
 
 // chooseSocketDir picks the socket directory of a container without Postgres.
 func (m *member) chooseSocketDir() error {
-	if !slices.ContainsFunc(socketDirs, m.tryRunDir) {
-		return fmt.Errorf("none of %s can be written: mount a tmpfs at /run", strings.Join(socketDirs, ", "))
+	dirs := socketDirs
+	if m.cfg.InPlace && sharesSocket() { // other containers must not reach the socket of the commands
+		dirs = slices.DeleteFunc(slices.Clone(dirs), func(dir string) bool { return filepath.Dir(dir) == socketDir })
+	}
+	if !slices.ContainsFunc(dirs, m.tryRunDir) {
+		return fmt.Errorf("none of %s can be written: mount a tmpfs at /run", strings.Join(dirs, ", "))
 	}
 	return nil
 }

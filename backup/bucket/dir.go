@@ -42,6 +42,9 @@ func (d *dirBucket) wrapError(verb, key string, err error) error {
 	if err == nil {
 		return nil
 	}
+	if errors.Is(err, fs.ErrPermission) && verb != "delete" { // a share may forbid that on purpose
+		err = fmt.Errorf("%w: give the directory to the user of Postgres with chown -R %d", err, os.Geteuid())
+	}
 	return fmt.Errorf("%s %s in %s: %w", verb, key, d, err)
 }
 

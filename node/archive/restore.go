@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -140,9 +139,6 @@ const targetNotReached = "recovery ended before configured recovery target was r
 func ExplainRestoreError(err error) error {
 	if damage, ok := errors.AsType[*backup.DamageError](err); ok { // Postgres' own message would mislead
 		return fmt.Errorf("restore a backup: %w", damage)
-	}
-	if errors.Is(err, fs.ErrPermission) {
-		return fmt.Errorf("%w: if the backups were copied here, give their directory to the user of Postgres with chown -R %d", err, os.Geteuid())
 	}
 	if err != nil && strings.Contains(err.Error(), targetNotReached) {
 		return fmt.Errorf("the archive has no commit after the recovery target, or lacks WAL before it: "+
