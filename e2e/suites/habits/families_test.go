@@ -28,6 +28,8 @@ type family struct {
 	// getsEntrypoint: init has to write entrypoint:, with which Compose drops the image's CMD. So a release's command has
 	// to be in the compose file.
 	getsEntrypoint bool
+	// isWrapped: the program starts only after the image's script has given up root, so it cannot take the backups back.
+	isWrapped      bool
 	runsOnlyServer bool   // its entrypoint passes every argument to postgres
 	initialize     string // creates the database, if the image does not
 }
@@ -59,7 +61,7 @@ var families = []family{
 		name: "timescaledb-ha", build: standIn + "timescaledb-ha", published: "timescale/timescaledb-ha:pg18", environment: shopDatabase,
 		mount: "/home/postgres/pgdata/data", getsEntrypoint: true,
 	},
-	{name: "immich", build: standIn + "immich", published: "immich-app/postgres:18-vectors", environment: shopDatabase, otherUser: stranger},
+	{name: "immich", build: standIn + "immich", published: "immich-app/postgres:18-vectors", environment: shopDatabase, otherUser: stranger, isWrapped: true},
 	{
 		name: "supabase", build: standIn + "supabase", published: "supabase/postgres:18.1", mount: mountOf17, superuser: "supabase_admin",
 		configDir: "/etc/postgresql", otherUser: "postgres", // its peer rule needs that name

@@ -205,6 +205,13 @@ func (s *shop) chownProject() {
 	}
 	s.run("chown -R "+owner+" .", restartDB)
 	s.awaitServer()
+	if s.image.isWrapped && s.hasOverride && owner != s.owner {
+		uid, _, _ := strings.Cut(s.owner, ":")
+		s.swapped.Await(status, "chown -R "+uid)
+	}
+	if s.image.isWrapped {
+		s.run("[ ! -d backups ] || chown -R " + s.owner + " backups")
+	}
 	s.run(asApp("truncate cache")) // whether the server has crashed meanwhile is chance, also for the plain one
 }
 
