@@ -341,7 +341,10 @@ func (k *links) mayJoin(from transport.Hello, m cluster.Member) bool {
 	}
 	s := k.n.fsm.State()
 	listed := slices.ContainsFunc(k.n.opt.Config.Members, func(p config.Peer) bool { return p.Name == m.Name })
-	may := s != nil && s.MayJoin(m.Name, listed)
+	if s == nil { // raft is still reading its log, and the node asks again
+		return false
+	}
+	may := s.MayJoin(m.Name, listed)
 	if !may && k.firstRefusal(m.Name) {
 		k.n.log.Warn("a node wants to join under a name that has not been added: run `pgquorum member add` with it, or stop the node", "peer", string(m.Name))
 	}

@@ -30,6 +30,9 @@ type NodeFacts struct {
 
 // Cluster checks a cluster, given its status and the answers of its members.
 func Cluster(d status.Doc, answers map[string]NodeFacts) []status.Check {
+	if d.Phase == status.PhasePlain { // nothing else can be checked without a node
+		return withProblems(d, status.Check{Name: "nodes"})
+	}
 	if d.Phase == status.PhaseFollowing {
 		return append(withProblems(d, checkFollowers(d)), mergeNodeChecks(answers)...)
 	}

@@ -234,13 +234,13 @@ func (g *Guardian) runPlain(why string) int {
 
 // explain reports a failure until stop is called.
 func (g *Guardian) explain(why string, serves bool) (stop func()) {
-	line := strings.Join(strings.Fields(strings.ReplaceAll(why, "\n", "; ")), " ")
+	why = strings.Join(strings.Fields(strings.ReplaceAll(why, "\n", "; ")), " ")
 	switch {
 	case why == g.logged:
 	case serves:
-		g.Log.Error("postgres runs without pgquorum, so no backups are taken", "reason", line)
+		g.Log.Error("postgres runs without pgquorum, so no backups are taken", "reason", why)
 	default:
-		g.Log.Error("postgres cannot start", "reason", line)
+		g.Log.Error("postgres cannot start", "reason", why)
 	}
 	g.logged = why
 	ctx, cancel := context.WithCancel(context.Background())

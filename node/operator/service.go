@@ -139,6 +139,8 @@ func (s *Service) execute(ctx context.Context, r cluster.Request) (cluster.Respo
 		return s.promote(ctx, r), nil
 	case s.following():
 		return s.executeInStandbyCluster(ctx, r), nil
+	case !s.node.Running() && s.opt.InPlace && s.node.View().Plain:
+		return refusal(errors.New("the server runs without pgquorum: pgquorum status says why")), nil
 	case !s.node.Running():
 		return refusal(ErrNotFormed), nil
 	case r.Op == cluster.OpDemote:

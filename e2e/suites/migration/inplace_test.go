@@ -111,6 +111,7 @@ func TestInPlaceFallsBack(t *testing.T) {
 		print $c "HTTP/1.0 200 OK\r\n\r\n"; close $c }'
 		printf '%s\n' PGQUORUM_NOTIFY=http://app:8080/ PGQUORUM_BACKUP_KEEP=soon >>pgquorum-db/settings.env; docker compose up -d`)
 	expectPlain("PGQUORUM_BACKUP_KEEP")
+	s.Sh("! " + s.exec("pgquorum doctor") + " >told; grep plain_server told; ! " + s.exec("pgquorum backup") + " 2>told; grep 'without pgquorum' told")
 	s.Await("docker compose exec -T app cat /tmp/received", "plain_server")
 	s.Sh("sed -i '/=soon/d' pgquorum-db/settings.env; docker compose up -d")
 	s.work("with good variables")
