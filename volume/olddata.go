@@ -48,7 +48,7 @@ type Link struct {
 type Setting struct{ File, Name, Value string }
 
 // startBlocker returns why Postgres must not start on this data, with the remedy, or "".
-func (d Data) startBlocker(f Facts) string {
+func (d Data) startBlocker(a Request, f Facts) string {
 	switch {
 	case d.Backup && !d.PIDFile && !d.Standby: // a base backup may start, whatever its control file says
 	case d.Standby || d.State == wal.StateShutDownInRecovery || d.State == wal.StateInArchiveRecovery:
@@ -62,7 +62,12 @@ func (d Data) startBlocker(f Facts) string {
 		if volume := f.mountOf(d.Path).volumeName(); volume != "" {
 			listCommand += " --filter volume=" + volume
 		}
-		return "it was not shut down cleanly: stop the container that runs on it (" + listCommand + "); if there is none, stop this node, start the old container once more, and stop it with docker stop"
+		remedy := "stop this node, start the old container once more, and stop it with docker stop"
+		if a.Replaces != "" { // Compose has deleted that container
+			remedy = "let the plain server recover it: move the override file away, and run docker compose up -d --remove-orphans. " +
+				"When it serves, put the file back, and run docker compose up -d"
+		}
+		return "it was not shut down cleanly: stop the container that runs on it (" + listCommand + "); if there is none, " + remedy
 	}
 	return ""
 }
@@ -111,7 +116,7 @@ func (l Layout) CheckAdoptable(a Request, path string) error {
 	if d == nil {
 		return fmt.Errorf("there is no data in %s any more", path)
 	}
-	why := d.startBlocker(f)
+	why := d.startBlocker(a, f)
 	if why == "" && path != l.DataDir {
 		why = d.moveBlocker()
 	}

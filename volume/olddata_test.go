@@ -32,7 +32,7 @@ func TestAdoptionBlockers(t *testing.T) {
 		{"a path elsewhere", Data{State: wal.StateShutDown, Settings: []Setting{{"postgresql.conf", "archive_command", "cp %p /archive/%f"}}}, ""},
 	} {
 		c.d.Path = lib + "/data"
-		if got := c.d.startBlocker(f) + c.d.moveBlocker(); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+		if got := c.d.startBlocker(Request{}, f) + c.d.moveBlocker(); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%s: %q, want %q", c.name, got, c.want)
 		}
 	}
@@ -74,5 +74,12 @@ func TestUnknownMajor(t *testing.T) {
 	a, f := Request{DataDir: lib + "/18/docker"}, factsOf(newLine, d17+"=17", "")
 	if got, err := FindLayout(a, f).StandaloneDataDir(a, f); err == nil {
 		t.Errorf("a new database in %s, beside the old one", got)
+	}
+}
+
+// TestKilledServerOfASwap: the advice needs no container that Compose has deleted.
+func TestKilledServerOfASwap(t *testing.T) {
+	if got := (Data{PIDFile: true}).startBlocker(Request{Replaces: "default"}, Facts{}); !strings.Contains(got, "move the override file away") {
+		t.Error(got)
 	}
 }
