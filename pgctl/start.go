@@ -141,7 +141,10 @@ func (p *Postgres) prepareStart(spec StartSpec) error {
 	}
 	// No other postmaster can use this directory, because we hold the lock of the volume. The PID in an old
 	// file may belong to any process by now.
-	stale := []string{p.dataFile("postmaster.pid"), p.dataFile("recovery.signal"), p.dataFile("promote"), p.dataFile(foreignWriteMarker), p.dataFile(postmasterOpts)}
+	stale := []string{p.dataFile("postmaster.pid"), p.dataFile("recovery.signal"), p.dataFile("promote"), p.dataFile(foreignWriteMarker)}
+	if p.opt.InPlace == nil { // otherwise no foreign server is looked for, and the file keeps its mode
+		stale = append(stale, p.dataFile(postmasterOpts))
+	}
 	if !spec.Recovery {
 		stale = append(stale, p.dataFile("standby.signal"))
 	}

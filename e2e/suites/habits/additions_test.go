@@ -25,10 +25,12 @@ var additions = []addition{
 	{fact: `[-+] setting wal_keep_size `},                        // holds WAL for the backups
 	{fact: `[-+] setting config_file `},                          // a generated file, which includes the user's
 
-	// If the user's rules keep pgquorum out, a copy of them has a peer rule in front, for the owner of the server's files.
+	// If the user's rules keep pgquorum out, a copy of them has a peer rule in front, for root and the owner of the server's files.
 	{fact: `[-+] setting (hba|ident)_file `},
 	{fact: `\+ rule local \{all,replication} \{\w+} +peer \{map=pgquorum}`},
-	{fact: `(- owner's socket login: .*no password supplied|\+ owner's socket login: \d+)`},
+	{fact: `- (owner|root)'s socket login: .*(no password supplied|Peer authentication failed)`},
+	{fact: `\+ (owner|root)'s socket login: \d+`},
+	{fact: `- bad setting hba_file `},
 }
 
 // faults returns the differences between two lists of facts that are no additions.
