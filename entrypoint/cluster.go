@@ -23,6 +23,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/cgroup"
 	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/proc"
+	"github.com/pgquorum/pgquorum/internal/subprocess"
 	"github.com/pgquorum/pgquorum/node"
 	"github.com/pgquorum/pgquorum/node/archive"
 	"github.com/pgquorum/pgquorum/pgctl"
@@ -32,6 +33,9 @@ import (
 
 // This file is the life of a container that is a member of a cluster: it reads the settings, has member.go prepare the
 // volume, translates the settings into the options of package node, and runs that until the container stops.
+
+// startupTime is after how long a member gives back the pages of the program that only its start has needed.
+const startupTime = 15 * time.Second
 
 // runClusterMode runs a cluster member until its container ends. As root it does only what needs root: it reads the
 // settings and secrets, makes the directories and takes the volume's lock. Everything else runs as the image's postgres
@@ -84,6 +88,7 @@ func runClusterMode(ctx context.Context, args []string, in invocation) int {
 		if how := secretExposure(in.env, asRoot); how != "" && !cfg.Witness() {
 			m.log.Warn("configuration", "reason", how)
 		}
+		defer time.AfterFunc(startupTime, subprocess.ReleaseMemory).Stop()
 		return m.run(ctx, signals)
 	}
 	if bad, ok := errors.AsType[*config.Error](err); ok {
