@@ -26,7 +26,7 @@ func (p *parser) validateArgs(args []string) {
 	if p.cfg.InPlace { // no failover depends on them, and Postgres reports a missing file
 		return
 	}
-	if len(args) > 0 && slices.Contains([]string{"--single", "--boot", "--check", "--describe-config"}, args[0]) {
+	if HasOtherMode(args) {
 		p.problems = append(p.problems, Problem{
 			Variable: "argument " + args[0], Rule: "a member of a cluster cannot run in this mode",
 			Fix: "use a container without PGQUORUM_PEERS",
@@ -44,6 +44,11 @@ func (p *parser) validateArgs(args []string) {
 			p.problems = append(p.problems, Problem{Variable: "argument " + o.Form, Rule: why, Fix: fix})
 		}
 	}
+}
+
+// HasOtherMode reports whether the arguments of postgres begin with a mode in which it is no postmaster.
+func HasOtherMode(args []string) bool {
+	return len(args) > 0 && slices.Contains([]string{"--single", "--boot", "--check", "--describe-config"}, args[0])
 }
 
 // ServerPort returns the port of Postgres: the last one on the command line, else PGPORT, else 5432. A port set in

@@ -64,7 +64,7 @@ func ParseValid(environ []string, readFile func(string) ([]byte, error)) (Config
 			return cfg, err
 		}
 		valid := slices.DeleteFunc(slices.Clone(environ), func(kv string) bool {
-			name, _, _ := strings.Cut(strings.TrimPrefix(kv, "COMPOSE_"), "=")
+			name, _, _ := strings.Cut(strings.TrimPrefix(kv, composePrefix), "=")
 			return slices.ContainsFunc(bad.Problems, func(p Problem) bool {
 				return strings.TrimSuffix(p.Variable, fileSuffix) == strings.TrimSuffix(name, fileSuffix)
 			})

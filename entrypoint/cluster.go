@@ -60,16 +60,10 @@ func runClusterMode(ctx context.Context, args []string, in invocation) int {
 		}
 		return exitConfig
 	}
-	lines := queueOutput(&in)
-	defer lines.Flush()
-	log, flush := newLogger(cfg, lines)
-	defer flush()
-	log.Info("starting pgquorum", "version", version, "node", string(cfg.Self.Name))
-	parse := memberParser(in.env, args, hostname, files)
-	m := &member{cfg: cfg, in: in, log: log, logQueue: lines.Queue, reread: files.Source(cfg, func() (config.Config, error) { return parse(in.env) })}
-	for _, w := range warnings {
-		m.log.Warn("configuration", "reason", string(w))
-	}
+	m := &member{cfg: cfg, in: in}
+	defer m.openLog(warnings)()
+	m.followSecrets(args, hostname, files)
+	in = m.in // its outputs now go through the log's queue
 	if d := cfg.LongStopDuration(); d > 0 {
 		m.log.Info("a planned stop may take long: the container's stop grace period has to be longer (Docker's default: 10s)", "up_to", d.String())
 	}
@@ -105,6 +99,28 @@ func runClusterMode(ctx context.Context, args []string, in invocation) int {
 	return exitFailure
 }
 
+// openLog puts the member's log and outputs behind a queue, and logs the start. flush writes what is left at the exit.
+func (m *member) openLog(warnings []config.Warning) (flush func()) {
+	lines := queueOutput(&m.in)
+	log, flushCounts := newLogger(m.cfg, lines)
+	m.log, m.logQueue = log, lines.Queue
+	log.Info("starting pgquorum", "version", version, "node", string(m.cfg.Self.Name))
+	for _, w := range warnings {
+		log.Warn("configuration", "reason", string(w))
+	}
+	return func() {
+		flushCounts()
+		lines.Flush()
+	}
+}
+
+// followSecrets lets the node read its secret files again.
+func (m *member) followSecrets(args []string, hostname string, files *secrets.Files) {
+	env := m.in.env
+	parse := memberParser(env, args, hostname, files)
+	m.reread = files.Source(m.cfg, func() (config.Config, error) { return parse(env) })
+}
+
 // startReaper prepares for children, whose output goes through the log's queue.
 func (m *member) startReaper() (err error) {
 	m.children, err = proc.New(proc.Options{Logger: m.log, Nice: childrenNice(), Stdout: m.in.stdout, Stderr: m.in.stderr})
@@ -120,8 +136,7 @@ func secretExposure(env []string, asRoot bool) string {
 	}
 	for _, name := range []string{"PGQUORUM_SECRET_FILE", "PGQUORUM_SECRET_ALSO_FILE"} {
 		path := config.Setting(env, name, bounded.ReadSettingFile)
-		if f, err := os.Open(path); err == nil {
-			_ = f.Close()
+		if checkReadable(path) == nil {
 			return path + " (" + name + ")" + who + "let only root read it (chmod 0400; for a secret of Swarm, mode: 0400)"
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -201,12 +202,21 @@ func imageMajor(env []string, binDir string) string {
 		return ""
 	}
 	defer children.Close()
-	var out strings.Builder
-	// Only the output counts.
-	_ = children.Run(context.Background(), proc.Spec{Path: filepath.Join(binDir, "postgres"), Args: []string{"--version"}, Env: config.ClientEnv(env), Dir: "/", Stdout: &out})
-	major, err := kit.ParseMajor(out.String())
+	out, _ := askVersion(context.Background(), children, binDir, env, nil) // only the output counts
+	major, err := kit.ParseMajor(out)
 	if err != nil {
 		return ""
 	}
 	return strconv.Itoa(major)
+}
+
+// askVersion returns the output of postgres --version.
+func askVersion(ctx context.Context, children *proc.Children, binDir string, env []string, stderr io.Writer) (string, error) {
+	var out strings.Builder
+	program := filepath.Join(binDir, "postgres")
+	err := children.Run(ctx, proc.Spec{Path: program, Args: []string{"--version"}, Env: config.ClientEnv(env), Dir: "/", Stdout: &out, Stderr: stderr})
+	if err != nil {
+		err = fmt.Errorf("run %s --version: %w", program, err)
+	}
+	return out.String(), err
 }

@@ -37,6 +37,7 @@ type placedVolume struct {
 	fills     bool // a restore or a standby cluster is ordered
 }
 
+// findVolume reads an order without parsing it: one with a mistake must keep initdb out too.
 func findVolume(env []string) placedVolume {
 	setting := func(name string) string {
 		return cmp.Or(config.Lookup(env, "COMPOSE_"+name), config.Lookup(env, name), config.Lookup(env, name+"_FILE"))

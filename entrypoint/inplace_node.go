@@ -53,18 +53,11 @@ func (m *member) runInPlace(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	lines := queueOutput(&m.in)
-	defer lines.Flush()
-	log, flush := newLogger(cfg, lines)
-	defer flush()
-	parse := memberParser(m.in.env, m.in.args, "", files)
-	m.cfg, m.log, m.logQueue, m.reread = cfg, log, lines.Queue, files.Source(cfg, func() (config.Config, error) { return parse(m.in.env) })
-	log.Info("starting pgquorum", "version", version, "node", string(cfg.Self.Name))
-	for _, w := range warnings {
-		log.Warn("configuration", "reason", string(w))
-	}
+	m.cfg = cfg
+	defer m.openLog(warnings)()
+	m.followSecrets(m.in.args, "", files)
 	v := findVolume(m.in.env)
-	if m.children, err = proc.New(proc.Options{Logger: log, Stdout: m.in.stdout, Stderr: m.in.stderr}); err != nil {
+	if m.children, err = proc.New(proc.Options{Logger: m.log, Stdout: m.in.stdout, Stderr: m.in.stderr}); err != nil {
 		return err
 	}
 	defer m.children.Close()

@@ -60,14 +60,16 @@ func startInPlace(ctx context.Context, args []string, in invocation) int {
 	v := findVolume(in.env)
 	in.env = withPGDATA(in.env, v.layout.DataDir)
 	script, err := findEntrypoint(in.env)
-	runsScript := err == nil && v.fitness().Script
+	mayRunScript := err == nil && v.fitness().Script
+	isSubstitute := len(script.args) > 0 // the image has no script, so this process does its work
 	stopped, err := untilStop(ctx, caught, func(ctx context.Context) (err error) {
-		if in.env, err = prepareAsRoot(ctx, in); err == nil && runsScript && len(script.args) > 0 { // our substitute is all the image has
-			runsScript = false
-			if in.env, err = config.ResolveFileVariables(in.env, bounded.ReadSettingFile); err == nil {
-				in.env, err = ensureDatabase(ctx, args[1:], in.env, in)
-			}
+		if in.env, err = prepareAsRoot(ctx, in); err != nil || !mayRunScript || !isSubstitute {
+			return err
 		}
+		if in.env, err = config.ResolveFileVariables(in.env, bounded.ReadSettingFile); err != nil {
+			return err
+		}
+		in.env, err = ensureDatabase(ctx, args[1:], in.env, in)
 		return err
 	})
 	if stopped = max(stopped, pendingStop()); stopped != 0 { // the exec would lose it
@@ -78,7 +80,7 @@ func startInPlace(ctx context.Context, args []string, in invocation) int {
 		return exitConfig
 	}
 	env := withKeptVariables(in.env)
-	if !runsScript {
+	if !mayRunScript || isSubstitute {
 		return standInForPostgres(args[1:], env, in.stderr)
 	}
 	spec := proc.Spec{Env: env}
@@ -175,8 +177,7 @@ func standInForPostgres(args, env []string, stderr io.Writer) int {
 
 // runsPostmaster reports whether postgres serves clients with these arguments.
 func runsPostmaster(args []string) bool {
-	hasOtherMode := len(args) > 0 && slices.Contains([]string{"--single", "--boot", "--check"}, args[0])
-	return !hasOtherMode && !asksForHelp(args) && !slices.Contains(args, "-C")
+	return !config.HasOtherMode(args) && !asksForHelp(args) && !slices.Contains(args, "-C")
 }
 
 // imagePostgres returns the postgres that the image has on PATH, which may be a wrapper. Our shim is last there.

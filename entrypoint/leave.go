@@ -198,11 +198,11 @@ func (c *leaveClient) restoreOwner(home *origin.Origin) error {
 
 func (c *leaveClient) report() {
 	r := c.record
+	notes := ""
+	for _, note := range r.Notes {
+		notes += "note: " + note + "\n"
+	}
 	if config.InPlace(c.in.env) {
-		notes := ""
-		for _, note := range r.Notes {
-			notes += "note: " + note + "\n"
-		}
 		fmt.Fprint(c.in.stdout, withoutControls("Postgres runs as a plain server again, and no more backups are taken.\n"+notes+removeOverride))
 		return
 	}
@@ -210,10 +210,7 @@ func (c *leaveClient) report() {
 	if r.End.MayLose {
 		text = "This node has left by itself. The other nodes may have newer commits, and may still serve.\n"
 	}
-	text += fmt.Sprintf("A single server of PostgreSQL %d can start on %s.\n", kit.DataMajor(r.Home.Dir), r.Home.Dir)
-	for _, note := range r.Notes {
-		text += "note: " + note + "\n"
-	}
+	text += fmt.Sprintf("A single server of PostgreSQL %d can start on %s.\n", kit.DataMajor(r.Home.Dir), r.Home.Dir) + notes
 	if c.in.call().Getenv("PGQUORUM_ADOPT_FROM") != "" {
 		text += removeOverride +
 			"If that file gives the other nodes host directories, those stay until you delete them.\n" +

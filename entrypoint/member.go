@@ -10,7 +10,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/pgquorum/pgquorum/api/sql"
@@ -135,13 +134,11 @@ func (m *member) prepare(ctx context.Context) error {
 
 // checkMajor refuses an image with a Postgres whose files and settings we do not know, before the volume is touched.
 func (m *member) checkMajor(ctx context.Context) error {
-	var out strings.Builder
-	program := filepath.Join(m.binDir, "postgres")
-	err := m.children.Run(ctx, proc.Spec{Path: program, Args: []string{"--version"}, Env: config.ClientEnv(m.in.env), Dir: "/", Stdout: &out, Stderr: m.in.stderr})
+	out, err := askVersion(ctx, m.children, m.binDir, m.in.env, m.in.stderr)
 	if err != nil {
-		return fmt.Errorf("run %s --version: %w", program, err)
+		return err
 	}
-	major, err := kit.ParseMajor(out.String())
+	major, err := kit.ParseMajor(out)
 	if err == nil {
 		err = pgmajors.Check(major)
 	}
@@ -240,7 +237,7 @@ func (m *member) statePath(name string) string { return filepath.Join(m.stateDir
 func (m *member) serverEnv() []string {
 	env := m.cfg.InitEnv(m.in.env, m.user.Home)
 	if m.dataDir != "" { // for users' commands, such as archive_command
-		env = append(slices.DeleteFunc(env, func(kv string) bool { return strings.HasPrefix(kv, "PGDATA=") }), "PGDATA="+m.dataDir)
+		env = withVariable(env, "PGDATA", m.dataDir)
 	}
 	// The postmaster's children then raise their own OOM score, so that the kernel prefers them to it and to PID 1.
 	if config.Lookup(env, "PG_OOM_ADJUST_FILE") == "" && config.Lookup(env, "PG_OOM_ADJUST_VALUE") == "" {

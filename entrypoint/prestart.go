@@ -4,8 +4,6 @@ package main
 
 import (
 	"context"
-	"slices"
-	"strings"
 
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/internal/bounded"
@@ -18,9 +16,9 @@ func runPrestart(ctx context.Context, children *proc.Children, command string, i
 	if command == "" {
 		return nil
 	}
-	env := slices.DeleteFunc(config.ServerEnv(in.env), func(kv string) bool { return strings.HasPrefix(kv, "PGDATA=") })
+	env := withVariable(config.ServerEnv(in.env), "PGDATA", dataDir)
 	child, err := children.Start(proc.Spec{
-		Path: "/bin/sh", Args: []string{"-c", command}, Env: append(env, "PGDATA="+dataDir), Setpgid: true, Stdout: in.stdout, Stderr: in.stderr, ToLog: true,
+		Path: "/bin/sh", Args: []string{"-c", command}, Env: env, Setpgid: true, Stdout: in.stdout, Stderr: in.stderr, ToLog: true,
 	})
 	var exit proc.Exit
 	if err == nil {

@@ -27,18 +27,13 @@ func pendingStop() syscall.Signal {
 	for {
 		select {
 		case sig := <-signals:
-			if isStop(sig) {
+			if proc.IsStop(sig) {
 				return sig.(syscall.Signal)
 			}
 		default:
 			return 0
 		}
 	}
-}
-
-// isStop reports whether a signal asks the container to stop.
-func isStop(sig os.Signal) bool {
-	return sig == syscall.SIGINT || sig == syscall.SIGTERM || sig == syscall.SIGQUIT
 }
 
 // untilStop runs f, and cancels its context when a signal asks the container to stop. Other signals are dropped: no
@@ -55,7 +50,7 @@ func untilStop(
 		case err := <-done:
 			return stopped, err
 		case sig := <-signals:
-			if isStop(sig) && stopped == 0 {
+			if proc.IsStop(sig) && stopped == 0 {
 				stopped = sig.(syscall.Signal)
 				cancel()
 			}
@@ -143,7 +138,7 @@ func (r *signalRelay) finish(signals <-chan os.Signal) int {
 		}
 		select {
 		case sig := <-signals:
-			if isStop(sig) {
+			if proc.IsStop(sig) {
 				how = syscall.SIGQUIT
 				signalAll(servers, how)
 			}

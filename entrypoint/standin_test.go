@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/pgquorum/pgquorum/internal/proc"
 )
 
 // standInServer is the command, in the script of a fakeImage, of a server that loses no signal. It is this test binary
@@ -39,7 +41,7 @@ func runStandInServer() (exitCode int) {
 	for {
 		sig := (<-signals).(syscall.Signal)
 		fmt.Println(unix.SignalName(sig))
-		if isStop(sig) {
+		if proc.IsStop(sig) {
 			return standInExitCode(sig)
 		}
 	}

@@ -101,6 +101,11 @@ func (c *Children) KillAll() error {
 	return KillDescendants(os.Getpid())
 }
 
+// IsStop reports whether a signal asks the container to stop.
+func IsStop(sig os.Signal) bool {
+	return sig == syscall.SIGINT || sig == syscall.SIGTERM || sig == syscall.SIGQUIT
+}
+
 // realUIDMu is held while our real user id is changed.
 var realUIDMu sync.Mutex
 

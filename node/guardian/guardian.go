@@ -169,9 +169,9 @@ func runsPostgres() bool {
 	})
 }
 
-// noteStop reports whether a signal asks the container to stop.
+// noteStop remembers a signal that asks the container to stop, and reports whether this is one.
 func (g *Guardian) noteStop(sig os.Signal) bool {
-	stops := sig == syscall.SIGINT || sig == syscall.SIGTERM || sig == syscall.SIGQUIT
+	stops := proc.IsStop(sig)
 	g.stopping = g.stopping || stops
 	return stops
 }
