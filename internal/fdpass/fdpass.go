@@ -5,7 +5,7 @@ package fdpass
 import "golang.org/x/sys/unix"
 
 // Received returns the descriptors in the control data of a message. The caller has to close them. The kernel drops
-// those for which the buffer, or the process's limit of open files, has no room.
+// those that exceed the buffer, or the process's limit of open files.
 func Received(control []byte) (fds []int) {
 	messages, _ := unix.ParseSocketControlMessage(control) // the kernel wrote it
 	for _, m := range messages {

@@ -80,7 +80,7 @@ func (g *Guardian) Run() int {
 			return r.Code
 		case stepRefound:
 			refounded = true
-			g.Log.Warn("the history of this node begins anew with its present data", "reason", r.Why)
+			g.Log.Warn("the history of this node begins again with its present data", "reason", r.Why)
 			if err := g.Volume.Refound(); err != nil {
 				g.Log.Error("give up the node's state", "err", err)
 			}

@@ -5,7 +5,7 @@
 //
 // A marker in the new state directory holds the progress, and each step can be repeated after a crash:
 //
-//  1. Plan writes the marker. Until the data has moved, each start decides anew.
+//  1. Plan writes the marker. Until the data has moved, each start decides again.
 //  2. The node adopts the data as it would that of any single server.
 //  3. MoveState follows.
 //  4. The node creates the cluster's role in the data, and Finish deletes the marker.

@@ -35,16 +35,16 @@ type family struct {
 }
 
 const (
-	mountOf17 = "/var/lib/postgresql/data"
-	mountOf18 = "/var/lib/postgresql"
-	stranger  = "1234:1234" // has no name in any image
-	standIn   = "images/families/build "
+	mountOf17   = "/var/lib/postgresql/data"
+	mountOf18   = "/var/lib/postgresql"
+	unnamedUser = "1234:1234" // has no name in any image
+	standIn     = "images/families/build "
 )
 
 var shopDatabase = []string{"POSTGRES_DB: shop"}
 
 func official(major string) family {
-	f := family{name: "postgres-" + major, major: major, published: "library/postgres:" + major, environment: shopDatabase, otherUser: stranger}
+	f := family{name: "postgres-" + major, major: major, published: "library/postgres:" + major, environment: shopDatabase, otherUser: unnamedUser}
 	if major < "18" {
 		f.mount = mountOf17
 	}
@@ -54,14 +54,14 @@ func official(major string) family {
 var families = []family{
 	official("17"),
 	official("18"),
-	{name: "postgis", build: standIn + "packages", published: "postgis/postgis:18-3.6", environment: shopDatabase, otherUser: stranger},
-	{name: "paradedb", build: "images/paradedb/build 0.27.1", published: "paradedb/paradedb:0.27.1-pg18", environment: shopDatabase, otherUser: stranger},
-	{name: "timescaledb", build: standIn + "timescaledb", published: "timescale/timescaledb:2-pg18", environment: shopDatabase, otherUser: stranger},
+	{name: "postgis", build: standIn + "packages", published: "postgis/postgis:18-3.6", environment: shopDatabase, otherUser: unnamedUser},
+	{name: "paradedb", build: "images/paradedb/build 0.27.1", published: "paradedb/paradedb:0.27.1-pg18", environment: shopDatabase, otherUser: unnamedUser},
+	{name: "timescaledb", build: standIn + "timescaledb", published: "timescale/timescaledb:2-pg18", environment: shopDatabase, otherUser: unnamedUser},
 	{
 		name: "timescaledb-ha", build: standIn + "timescaledb-ha", published: "timescale/timescaledb-ha:pg18", environment: shopDatabase,
 		mount: "/home/postgres/pgdata/data", getsEntrypoint: true,
 	},
-	{name: "immich", build: standIn + "immich", published: "immich-app/postgres:18-vectors", environment: shopDatabase, otherUser: stranger, isWrapped: true},
+	{name: "immich", build: standIn + "immich", published: "immich-app/postgres:18-vectors", environment: shopDatabase, otherUser: unnamedUser, isWrapped: true},
 	{
 		name: "supabase", build: standIn + "supabase", published: "supabase/postgres:18.1", mount: mountOf17, superuser: "supabase_admin",
 		configDir: "/etc/postgresql", otherUser: "postgres", // its peer rule needs that name

@@ -159,7 +159,7 @@ const archiveBySidecar = inApp + "tar -C /source -cf /dumps/volume.tar ."
 
 // putArchiveBack undoes a mistake with the archive that a sidecar has made.
 func (s *shop) putArchiveBack() {
-	s.checkBackups() // they begin anew afterwards
+	s.checkBackups() // they begin again afterwards
 	before := s.plain.Sh(asApp(ordersInShort))
 	s.run("docker compose stop db", archiveBySidecar, "docker compose start db")
 	s.awaitServer()

@@ -63,8 +63,8 @@ func newShop(t *testing.T, f family, user string, random *rand.Rand) *shop {
 		Data: pick(random, "data", hostDirectory), Mount: s.image.mount, SharesSocket: pick(random, false, true),
 	}
 	s.owner = s.image.owner
-	if user == stranger { // who cannot have a new volume, because that belongs to postgres
-		s.owner, s.file.Data = stranger, hostDirectory
+	if user == unnamedUser { // who cannot have a new volume, because that belongs to postgres
+		s.owner, s.file.Data = unnamedUser, hostDirectory
 	}
 	t.Logf("the data is in %s, at %s; the socket is shared: %t", s.file.Data, s.file.Mount, s.file.SharesSocket)
 	s.publish()

@@ -122,7 +122,7 @@ func TestInPlaceFallsBack(t *testing.T) {
 	expectPlain("departure.json")
 	s.Sh(s.inServer("rm -r "+stateInPlace+"/departure.json") + "; docker compose restart db")
 	s.work("with a damaged state")
-	s.Await("docker compose logs db", "begins anew")
+	s.Await("docker compose logs db", "begins again")
 	s.Sh(s.exec("pgquorum status --wait") + "; " + s.exec("pgquorum backup --wait"))
 	s.expectBackedUp()
 
