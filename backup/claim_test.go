@@ -138,4 +138,21 @@ func TestCopiedFiles(t *testing.T) {
 	if err := probeUntilDecided(t, apart, state); err != nil {
 		t.Errorf("a copy with a bucket of its own: %v", err)
 	}
+
+	// Once it has written there, only the record of its volume admits it after a restart.
+	stopping := start(true)
+	stopping.Bucket = newMemBucket()
+	repo, err := stopping.openRepository(t.Context(), state)
+	if err != nil {
+		t.Fatal(err)
+	}
+	asked := writerProbe{repo: repo}
+	if err := errors.Join(asked.send(t.Context(), time.Now().Add(-probeWait)), stopping.acquireForShutdown(t.Context(), &asked, state)); err != nil {
+		t.Fatal(err)
+	}
+	for when, a := range map[string]*Archiver{"while it runs": apart, "at its stop": stopping} {
+		if a.inspectVolume(); a.volume() != cluster.VolumeOriginal {
+			t.Errorf("a copy that may write %s is %q", when, a.volume())
+		}
+	}
 }

@@ -108,6 +108,7 @@ func (a *Archiver) acquireWriter(ctx context.Context, probe *writerProbe, state 
 		probe.nonce = ""
 		return false, err
 	}
+	a.recordVolume()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.writer = activeWriter{key: state.shipperKey(), writerProbe: *probe}

@@ -143,6 +143,7 @@ func (a *Archiver) acquireForShutdown(ctx context.Context, probe *writerProbe, s
 			if a.waitFor(found, state) > max(probeWait, time.Since(probe.sentAt)) {
 				return errUnanswered
 			}
+			a.recordVolume()
 			return nil
 		}
 		probe.nonce = ""

@@ -39,7 +39,15 @@ func (a *Archiver) adoptVolume() {
 	// Either this node is the primary that may write, or it is a standby whose primary reports (Told) that it has
 	// archived WAL, and has no doubt that the backups are its cluster's.
 	writing := a.writerFor(state) != nil || (state.Follows && state.Told.Sent != 0 && !state.Told.Doubt)
-	if !writing || a.VolumeFile == "" || a.volume() == cluster.VolumeOriginal {
+	if writing {
+		a.recordVolume()
+	}
+}
+
+// recordVolume makes this volume an original. A primary does that before it writes, because a copy is admitted only to an
+// empty folder: after a restart, its own WAL would keep it out.
+func (a *Archiver) recordVolume() {
+	if a.VolumeFile == "" || a.volume() == cluster.VolumeOriginal {
 		return
 	}
 	// After a failure, the next call tries again.

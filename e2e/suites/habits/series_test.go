@@ -20,7 +20,7 @@ import (
 
 // TestSameAsPlain plays every habit on the official image of each version in PGQ_MAJORS.
 func TestSameAsPlain(t *testing.T) {
-	needs.Declare(t, needs.Long, needs.Root)
+	needs.Declare(t, needs.Root)
 	for _, major := range harness.MajorVersions("18") {
 		t.Run(major, func(t *testing.T) { play(t, official(major), "", len(habits)) })
 	}
