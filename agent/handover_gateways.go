@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
 // A gateway can keep its clients' sessions through a switchover, by moving them to the next primary. Logging in there
@@ -63,4 +64,12 @@ func (h *handover) nextPrimary(m *Machine) cluster.NodeName {
 		return m.st.NameOf(h.target)
 	}
 	return ""
+}
+
+// recordPlannedStop tells the gateways where the run that has just stopped ends (PROTOCOL 16.13.b). After a kill, the files
+// may lack commits that were only in memory, so their end proves nothing.
+func (m *Machine) recordPlannedStop(epoch cluster.Epoch, r Result) {
+	if r.Orderly {
+		m.node.plannedStop = view.PlannedStop{Epoch: epoch, Run: int64(m.node.writableSince), End: r.Position}
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
 // TestSwitchoverAwaitsGateways: the primary serves on while gateways log in at the target, for as long as they advance.
@@ -38,5 +39,21 @@ func TestSwitchoverAwaitsGateways(t *testing.T) {
 	}
 	if pass(2*time.Second, stuck); l.latestTask(TaskSwitchover) == nil {
 		t.Error("no switchover after the drain")
+	}
+}
+
+// TestPlannedStopIsReported: gateways hear where a primary's WAL ends, unless it was killed (PROTOCOL 16.13.b).
+func TestPlannedStopIsReported(t *testing.T) {
+	for _, orderly := range []bool{true, false} {
+		l := newPrimary(t)
+		serving, end := l.m.Service(), cluster.Position{Timeline: 3, LSN: 1 << 30}
+		l.m.handover.onStopped(l.m, serving.Epoch, Result{Known: true, Position: end, Orderly: orderly})
+		var want view.PlannedStop
+		if orderly {
+			want = view.PlannedStop{Epoch: serving.Epoch, Run: serving.Run, End: end}
+		}
+		if got := l.m.Service(); serving.Run == 0 || got.Run != 0 || got.Stopped != want {
+			t.Errorf("orderly %t: gateways receive %+v, and then %+v", orderly, serving, got)
+		}
 	}
 }

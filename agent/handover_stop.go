@@ -83,6 +83,7 @@ func (h *handover) shutdownTask(m *Machine, slots []string) Task {
 
 // onStopped follows the shutdown. Unless Postgres starts again here, this node resigns its epoch.
 func (h *handover) onStopped(m *Machine, epoch cluster.Epoch, r Result) {
+	m.recordPlannedStop(epoch, r)
 	m.resetRunState()
 	m.recordWALEnd(r)
 	if h.kind == handoverInPlace {

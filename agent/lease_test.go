@@ -218,7 +218,7 @@ func TestLeaseOfPreviousVoters(t *testing.T) {
 // to one for whose successor an election is open.
 func TestServiceEndsWithTheLease(t *testing.T) {
 	l := newPrimary(t)
-	if got := l.m.Service(); got != (view.Service{Cluster: "test", Epoch: 2, Writes: true, Port: 5432}) {
+	if got := l.m.Service(); got != (view.Service{Cluster: "test", Epoch: 2, Writes: true, Port: 5432, Run: got.Run, Elected: l.m.st.Epoch().Elected}) {
 		t.Errorf("a primary: %+v", got)
 	}
 	l.now += 2 * time.Second

@@ -177,6 +177,9 @@ func TestIdleLoop(t *testing.T) {
 	for _, want := range []view.Service{{Cluster: "test", Epoch: 2, Writes: true, Port: 5432}, {Cluster: "test", Epoch: 2, Port: 5432}} { // reported once, however many steps there were
 		select {
 		case got := <-sh.services:
+			if want.Writes {
+				want.Run, want.Elected = got.Run, got.Elected
+			}
 			if got != want {
 				t.Errorf("gateways receive %+v, want %+v", got, want)
 			}

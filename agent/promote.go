@@ -110,7 +110,7 @@ func (m *Machine) addStubs(t *Task) {
 func (m *Machine) onReadWrite(t *runningTask, r Result) {
 	n := &m.node
 	m.pg = Facts{Running: true, ReadWrite: true}
-	n.ran = true
+	n.ran, n.writableSince = true, m.now
 	n.lastPrimaryTimeline = t.Timeline
 	// A primary streams from nobody, and its end of WAL moves.
 	n.upstream.park()

@@ -2,6 +2,12 @@
 
 package agent
 
+import (
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster/view"
+)
+
 // Much of what a node knows is true only for one epoch, one election or one run of Postgres. A field that outlives its
 // time is a bug that shows only in a later failover. So these fields are grouped by lifetime, and each group is reset
 // as one value: a new field needs only to be put into the right one. The groups are embedded, so other files write
@@ -18,7 +24,8 @@ type nodeState struct {
 	dataDirState
 	postgresHistory
 	problems
-	upstream upstream
+	upstream    upstream
+	plannedStop view.PlannedStop // the last one; gateways keep more sessions after it than after a crash
 }
 
 // epochState is reset when an epoch begins, by newEpoch.
@@ -52,6 +59,7 @@ type runState struct {
 	suspension
 	gateControl
 	diagnosis
+	writableSince      time.Duration // identifies a primary's run to the gateways; zero: it is a standby
 	readers            readerState
 	commitProbes       commitProbes
 	backgroundRetries  backgroundRetries

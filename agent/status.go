@@ -336,6 +336,7 @@ func (m *Machine) Service() view.Service {
 		Next:     m.handover.nextPrimary(m),
 		Standby:  m.standbyService(),
 		KeptFrom: m.st.LosslessSince(),
+		Stopped:  m.node.plannedStop,
 	}
 	if m.electing() { // the open election counts, so that gateways leave the old primary at once (PROTOCOL 16.2)
 		s.Epoch = m.st.Election.Epoch
@@ -346,6 +347,9 @@ func (m *Machine) Service() view.Service {
 	isEnding := drains || m.inFastShutdown()
 	s.Writes = m.serves() && !isEnding
 	s.Holds = m.serves() && isEnding
+	if m.serves() {
+		s.Run, s.Elected = int64(m.node.writableSince), m.st.Epoch().Elected
+	}
 	if s.Holds && drains {
 		s.DrainMS = m.drainLimit(m.handover.drain).Milliseconds()
 	}

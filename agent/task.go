@@ -362,6 +362,7 @@ type Result struct {
 	Weak      int                // TaskCheckImage: how many roles, databases and functions lower synchronous_commit
 	NotCopied []string           // TaskCheckImage: what is not replicated to standbys
 
+	Orderly  bool                // TaskSwitchover: Position is the end of all WAL that Postgres has inserted
 	Forged   bool                // TaskProbeCommits: commits do not wait, so an acknowledgement was forged
 	Speed    cluster.SpeedSample // TaskMeasure
 	Unlogged bool                // TaskMeasure: there may be unlogged relations

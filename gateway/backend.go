@@ -42,6 +42,7 @@ func (b *backend) pid() uint32 {
 func (cs *clientSession) attachBackend(ctx context.Context, b *backend) {
 	cs.mu.Lock()
 	cs.server, cs.lastTarget, cs.busy = b, b.to, false
+	cs.lastRun = cs.g.runAt(b.to)
 	cs.reader = readerMove{arrivedAt: time.Now()}                          // a reader has no reason to leave yet
 	cs.outcomes.enabled = cs.port == ToPrimary && cs.g.tracesCommits(b.to) // whether an unanswered commit can be looked up
 	cs.guarded = cs.g.hasQuorumMode(b.to)
@@ -166,6 +167,9 @@ func (cs *clientSession) followVerdict(ctx context.Context, reset bool) {
 	outcome := cs.outcomes.resolve(ctx)
 	cs.routines.judgeLoss(ctx) // gets what is known of the database's functions, for the verdict
 	cs.mu.Lock()
+	if cs.g.expectsHandover(cs.lastRun) {
+		cs.state.ExpectHandover()
+	}
 	v := cs.state.ServerLost()
 	listens := v.Over == "" && cs.state.MovesListener()
 	cs.mu.Unlock()

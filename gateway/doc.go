@@ -18,6 +18,7 @@
 //   - inspect.go asks the server for the session's state, and catalog*.go for what a database's code may do. limits.go
 //     reports what would end sessions at a failover.
 //   - reconnect.go resumes it on the new primary, when its turn has come (turns.go), unless it may miss rows (unlogged.go).
+//     handoverlog.go knows which primaries have passed on all their WAL.
 //   - outcome.go and commitlookup.go answer a commit in doubt. nodecommits.go is the nodes' part.
 //   - spare.go logs in there beforehand: spareplan.go for a switchover, spareupkeep.go all the time. sparekeeper.go has the servers.
 //   - reader.go moves a session of the read port between servers, unless it holds a snapshot (snapshot.go).

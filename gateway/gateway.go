@@ -123,6 +123,7 @@ type Gateway struct {
 	losses          sessionLosses            // since the start
 	loggedLosses    sessionLosses
 	spares          spareKeeper
+	handovers       handoverLog
 	heldAt          time.Time           // when a switchover was last known to wait for open transactions
 	advancedAt      [numPorts]time.Time // when a server last responded to a login, or to a session in its turn
 
@@ -275,7 +276,8 @@ func (g *Gateway) handleNodeEvent(e Event) {
 	if ended := g.execute(g.m.Step(e)); ended > 0 {
 		g.opt.Log.Info("closing the connections to a server that lost its role", "sessions", ended)
 	}
-	if _, update := e.(UpdateReceived); update {
+	if u, update := e.(UpdateReceived); update {
+		g.handovers.learn(u.News.Service, g.m.primaryService())
 		// When a drain begins, the sessions' state is read from the primary while that is still possible.
 		if now := g.m.primaryDraining(); g.primaryDraining.Swap(now) != now && now && len(g.sessions) > 0 {
 			g.preparing++

@@ -140,19 +140,33 @@ func (cs *clientSession) failResume(err error, undecided bool) {
 	cs.fail(code, why)
 }
 
-var errCommitsMayBeLost = errors.New("this change of primary may have lost acknowledged commits")
+var (
+	errCommitsMayBeLost = errors.New("this change of primary may have lost acknowledged commits")
+	errNoHandover       = errors.New("it has lowered synchronous_commit, and its server is not known to have handed over all commits")
+)
+
+// checkCommitsKept fails if a new server may lack commits that the session has been told of.
+func (cs *clientSession) checkCommitsKept(b *backend) error {
+	handedOver := cs.g.hasHandedOver(cs.lastRun)
+	switch {
+	case b.to.mayLackCommitsOf(cs.lastTarget):
+		return errCommitsMayBeLost
+	case cs.state.NeedsHandover() && !handedOver:
+		return errNoHandover
+	// A role or a database may lower synchronous_commit too, which Replay looks for. That has lost nothing either if the
+	// session comes from a standby, or goes to one without a change of primary.
+	case handedOver, cs.lastTarget.reads, b.to.reads && b.to.epoch == cs.lastTarget.epoch:
+		b.AllowWeakCommits()
+	}
+	return nil
+}
 
 // restoreState replays the session state on a new backend, compares the reported parameters, and ends the session's turn.
 // cs.busy keeps the state from changing meanwhile. onlyReads is the result of a proof, if there is one.
 func (cs *clientSession) restoreState(b *backend, proof []byte) (onlyReads bool, err error) {
 	defer b.turn.end()
-	if b.to.mayLackCommitsOf(cs.lastTarget) {
-		return false, errCommitsMayBeLost
-	}
-	// A session with a lowered synchronous_commit is not resumed, since its commits may be gone. That cannot have
-	// happened if it comes from a standby, or goes to one without a change of primary.
-	if cs.lastTarget.reads || (b.to.reads && b.to.epoch == cs.lastTarget.epoch) {
-		b.AllowWeakCommits()
+	if err := cs.checkCommitsKept(b); err != nil {
+		return false, err
 	}
 	// The functions that the session has called may have left state in it which this server would lack.
 	if err := cs.routines.checkResume(b); err != nil {

@@ -165,6 +165,14 @@ func (t *routingTable) primary() (Target, bool) {
 	return Target{}, false
 }
 
+// primaryService returns the last report of the server for writers, or zero if there is none.
+func (t *routingTable) primaryService() view.Service {
+	if to, serves := t.primary(); serves {
+		return t.nodes[to.Node].service
+	}
+	return view.Service{}
+}
+
 // standby returns the server for readers: the least loaded standby, or else the primary.
 func (t *routingTable) standby(load map[cluster.NodeName]int) (Target, bool) {
 	if found := t.servers(true); len(found) > 0 {

@@ -51,6 +51,7 @@ type clientSession struct {
 	server        *backend   // nil: none until the client's next message
 	busy          bool       // a backend loss or a reconnect is being handled
 	lastTarget    Target     // the most recent server
+	lastRun       primaryRun // of that server; zero: it is a standby, or its node does not tell
 	conn          *proxyConn // its most recent registration at the gateway
 	draining      bool       // the gateway is shutting down
 	stopped       bool
@@ -94,15 +95,17 @@ func (g *Gateway) serveSession(ctx context.Context, raw *net.TCPConn, d PortKind
 	}
 	stopCloseOnShutdown()
 	_ = raw.SetDeadline(time.Time{})
-	// The login alone may pin the session. With a synchronous_commit of its own, a failover may lose its commits, which
+	// The login alone may pin the session. With a synchronous_commit of its own, a crash may lose its commits, which
 	// the client has to notice.
 	switch {
 	case !cs.client.CanReauthenticate():
 		cs.state.Pin(pgsession.PinLogin)
 	case !slices.Contains([]string{"", "false", "off", "no", "0"}, strings.ToLower(cs.client.Parameter("replication"))):
 		cs.state.Pin(pgsession.PinReplication)
-	case strings.Contains(strings.ReplaceAll(cs.client.Parameter("options"), "-", "_"), "synchronous_commit"), cs.client.Parameter("synchronous_commit") != "":
-		cs.state.Pin("synchronous_commit")
+	}
+	options := strings.ReplaceAll(cs.client.Parameter("options"), "-", "_")
+	if strings.Contains(options, "synchronous_commit") || cs.client.Parameter("synchronous_commit") != "" {
+		cs.state.WeakenCommits()
 	}
 	cs.state.SetParameters(b.Reported)
 	cs.state.IdentifyClient(cs.client)

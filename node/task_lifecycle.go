@@ -149,7 +149,7 @@ func (s *localServer) stopForSwitchover(ctx context.Context, t agent.Task) (agen
 	} else if end.LSN == 0 {
 		return s.inspect(ctx)
 	}
-	r := agent.Result{Known: true, Position: end, DiskTL: end.Timeline}
+	r := agent.Result{Known: true, Position: end, DiskTL: end.Timeline, Orderly: true}
 	r.HighestTL, err = s.pg.HighestTimeline()
 	return r, err
 }

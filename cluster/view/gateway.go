@@ -116,6 +116,17 @@ type Service struct {
 	Next    cluster.NodeName `json:"next,omitempty"`     // the target of its switchover
 	DrainMS int64            `json:"drain_ms,omitempty"` // how long that switchover Holds at most; zero at other times
 	Standby Standby          `json:"standby,omitzero"`
+
+	Run     int64            `json:"run,omitempty"`    // tells the runs of a primary's Postgres apart; zero: it is not known
+	Elected cluster.Position `json:"elected,omitzero"` // with Run: how much WAL its epoch has taken over
+	Stopped PlannedStop      `json:"stopped,omitzero"` // the last one of this node
+}
+
+// PlannedStop is the end of a primary's run by a handover, with all WAL that it ever inserted on disk (PROTOCOL 16.13.b).
+type PlannedStop struct {
+	Epoch cluster.Epoch    `json:"epoch"`
+	Run   int64            `json:"run"` // as in Service
+	End   cluster.Position `json:"end"`
 }
 
 // Standby is what readers can expect of a Postgres that has followed a primary since its start (PROTOCOL 16.29).

@@ -42,6 +42,7 @@ type effect struct {
 	discards           bool   // it is DISCARD PLANS, SEQUENCES or TEMP
 	toSavepoint        bool   // it is ROLLBACK TO SAVEPOINT
 	command            bool   // see callsPgquorumCommand
+	weakens            bool   // it may lower synchronous_commit, so that a commit does not wait for standbys
 }
 
 // isReset reports whether the statement is one with which pools reset a session: DISCARD, RESET ALL, CLOSE ALL, UNLISTEN *,
@@ -108,7 +109,7 @@ func classifyStatement(text, body string) effect {
 	if len(w) == 0 {
 		return effect{}
 	}
-	// A lone set_config counts as SET. The exceptions pin the session, and are left to classifyHolds.
+	// A lone set_config counts as SET. The exceptions do more than that, and are left to classifyHolds.
 	if set := setConfigPattern().FindStringSubmatch(body); set != nil && !slices.Contains([]string{"synchronous_commit", "seed"}, strings.ToLower(set[1])) &&
 		!strings.Contains(strings.ToLower(body), "pg_temp") {
 		return effect{setting: strings.ToLower(set[1]), sql: text}

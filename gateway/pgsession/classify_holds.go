@@ -39,7 +39,7 @@ var (
 	afterExecute = []string{"on", "function", "procedure"}
 	unlockWords  = []string{"pg_advisory_unlock", "pg_advisory_unlock_shared", "pg_advisory_unlock_all"}
 	// Not even DISCARD ALL undoes them.
-	permanentPins = []string{pinUnseenCode, "LOAD", "setseed", "dblink_connect", "a replication origin", pinWeakCommit}
+	permanentPins = []string{pinUnseenCode, "LOAD", "setseed", "dblink_connect", "a replication origin"}
 )
 
 var (
@@ -125,19 +125,20 @@ func splitArguments(text string) (all []string) {
 
 // classifySetConfig finds what the calls of set_config in a statement may change beyond its transaction.
 func classifySetConfig(m maskedText) (e effect) {
+	// DISCARD ALL ends that pin, but not the doubt about earlier commits.
+	unreadable := effect{pins: pinHiddenSetting, weakens: indexSyncCommit([]byte(m.text+strings.Join(m.literals, ""))) >= 0}
 	if !m.sure {
-		return effect{pins: pinHiddenSetting}
+		return unreadable
 	}
 	for _, at := range setConfigCallPattern().FindAllStringIndex(m.text, -1) {
 		arguments := splitArguments(m.text[at[1]:])
 		if len(arguments) != 3 {
-			return effect{pins: pinHiddenSetting}
+			return unreadable
 		}
 		name, quoted := m.constant(arguments[0])
 		local, _ := m.constant(arguments[2])
+		e.weakens = e.weakens || name == syncCommit
 		switch {
-		case name == "synchronous_commit":
-			return effect{pins: pinWeakCommit}
 		case name == "seed":
 			return effect{pins: "setseed"}
 		case local == "true" || local == "t" || (quoted && name == "jit"): // jit affects only planning, and asyncpg sets it often

@@ -77,9 +77,8 @@ func classifySet(w []string, body, text, pin string) effect {
 	lower := func(word string) bool {
 		return !slices.Contains([]string{"to", "on", "remote_apply", "default", "true"}, word)
 	}
-	if i := slices.Index(w, "synchronous_commit"); w[0] == "set" && i >= 0 && slices.ContainsFunc(w[i+1:], lower) {
-		pin = pinWeakCommit // its commits may be lost with the server
-	}
+	named := slices.Index(w, syncCommit)
+	e.weakens = w[0] == "set" && named >= 0 && slices.ContainsFunc(w[named+1:], lower)
 	// In search_path, pg_temp is harmless only as the last of several schemas. Elsewhere, a plain CREATE TABLE may
 	// create a temporary table.
 	if i := slices.Index(w, "pg_temp"); i > 0 && (pin == "" || pin == pinTemporary) {

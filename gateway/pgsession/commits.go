@@ -122,9 +122,8 @@ func warnsOfCancelledWait(b []byte) (warns bool) {
 
 // mayLackWarnings reports whether the session expects synchronous commits, and might not hear of a cancelled one.
 func (s *Session) mayLackWarnings() bool {
-	// pinnedBy is why the session cannot move to another server: here, a synchronous_commit of its own or a replication
-	// connection. Of the former's values, only off expects no replication.
-	turnedOff := s.pinnedBy == pinWeakCommit && !s.level.wasLowered
+	// Of the values of a synchronous_commit of its own, only off expects no replication.
+	turnedOff := s.weakCommits && !s.level.wasLowered
 	if turnedOff || s.pinnedBy == PinReplication {
 		return false
 	}

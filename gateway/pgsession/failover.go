@@ -66,6 +66,7 @@ func (v Verdict) InDoubt() (yes bool) {
 
 // ServerLost handles the loss of the server, and decides the outcome of the unanswered batches.
 func (s *Session) ServerLost() Verdict {
+	defer func() { s.handover.expected = false }()
 	crashed := s.mayHaveCrashed()
 	s.lastFatal, s.delivery = nil, deliveryUnknown
 	// The gateway's own statements and its watch over commits ended with the server.

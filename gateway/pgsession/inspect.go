@@ -166,7 +166,7 @@ func (s *Session) adoptSetting(name, literal string) {
 	case name == "session_authorization" && s.reported[name] == s.loginUser: // only a superuser may set it
 		return
 	case name == "synchronous_commit" && literal != "'on'" && literal != "'remote_apply'":
-		s.pin(pinWeakCommit)
+		s.WeakenCommits()
 	case name == "search_path" && createsTemporary(literal):
 		s.pin(pinTemporary)
 	}

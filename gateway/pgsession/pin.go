@@ -43,12 +43,14 @@ var inspectablePins = []string{
 const (
 	pinUnknownTxStatus = "statements that leave the transaction status unknown"
 	pinHiddenSetting   = "a setting whose name the gateway cannot see"
-	pinWeakCommit      = "synchronous_commit"
 	pinManySettings    = "too many settings"
 	pinExecute         = "EXECUTE"
 	pinUnseenCode      = "computed SQL, or code in another language"
 	pinDroppedRoutine  = "DROP of a function that it may have called"
 )
+
+// pinWeakCommit is the reason for ending a session whose commits may be lost: see handover.go.
+const pinWeakCommit = syncCommit
 
 // PinLogin is the reason for pinning a session that cannot log in again.
 const PinLogin = "an authentication method that the gateway cannot repeat"
@@ -107,6 +109,7 @@ func (s *Session) recordHolds(bt *batch, before byte) {
 		if e.pins != "" {
 			s.pinFor(e.pins, e.name)
 		}
+		s.weakCommits = s.weakCommits || e.weakens
 		if e.pins == pinLongStatement && bt.completed > len(bt.effects) { // the rest of it had more statements
 			s.pin(pinHiddenSetting)
 		}
@@ -144,6 +147,14 @@ func (s *Session) noteCustomSettings(names string) {
 
 // PinnedBy returns why a failover would end the session if it were idle, or "".
 func (s *Session) PinnedBy() string {
+	if why := s.statePin(); why != "" || !s.weakCommits {
+		return why
+	}
+	return pinWeakCommit
+}
+
+// statePin returns what the session may have on its server that the next one would lack, or "".
+func (s *Session) statePin() string {
 	if s.pinnedBy != "" || len(s.holds) == 0 {
 		return cmp.Or(s.pinnedBy, s.routines.pinReason())
 	}
@@ -178,7 +189,7 @@ func PinLabel(why string) string {
 
 // pinReason returns why the session cannot move to another server, counting unanswered batches too.
 func (s *Session) pinReason() string {
-	why := s.PinnedBy()
+	why, weak := s.statePin(), s.weakCommits
 	// Its only holds are LISTEN channels, which a switchover can carry over. That leaves the state that its functions
 	// may have left.
 	if s.MovesListener() {
@@ -186,8 +197,11 @@ func (s *Session) pinReason() string {
 	}
 	for _, bt := range s.batches {
 		for _, e := range bt.effects {
-			why = cmp.Or(why, e.pins)
+			why, weak = cmp.Or(why, e.pins), weak || e.weakens
 		}
+	}
+	if why == "" && weak && !s.handover.expected {
+		return pinWeakCommit
 	}
 	if why == "" && s.mayHaveBegun() { // the client's next statement might commit without the earlier ones
 		return pinUnknownTxStatus

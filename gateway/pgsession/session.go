@@ -105,7 +105,11 @@ type Session struct {
 	customSettings []string // their names: Postgres does not list them, so an inspection asks for each
 	loginUser      string   // session_authorization at the login
 
+	// weakCommits: it may have lowered synchronous_commit, at any time. Only a handover keeps such a session.
+	weakCommits bool
+
 	// Each of these belongs to the file of its type, which describes it.
+	handover handover        // what is known of a planned loss of the server
 	listener listenerMove    // what lets a session with LISTEN move
 	routines routineUse      // which functions it may have run, and what those may have done
 	schema   schemaWatch     // whether its knowledge of the database's code is current
