@@ -171,18 +171,19 @@ func (cs *clientSession) followVerdict(ctx context.Context, reset bool) {
 		cs.state.ExpectHandover()
 	}
 	v := cs.state.ServerLost()
-	listens := v.Over == "" && cs.state.MovesListener()
+	moves := v.Over == "" && cs.state.MovesListener()
+	if moves && !cs.stopped {
+		cs.setMover(true)
+	}
 	cs.mu.Unlock()
+	defer cs.endMove()
 	cs.g.countOutcome(outcome, v)
 	// In a verdict, Tell is for the client, Again is sent to the next server, and Over is why the session ends. With a
 	// Proof, the next server must first confirm that the lost statement only read.
 	if v.Proof == nil && !cs.tell(v) {
 		return
 	}
-	if listens {
-		defer cs.g.holdForListener()() // other sessions wait until this one listens again
-	}
-	if v.Again != nil || v.Proof != nil || listens {
+	if v.Again != nil || v.Proof != nil || moves {
 		cs.reconnect(ctx, v)
 		return
 	}

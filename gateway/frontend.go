@@ -135,13 +135,13 @@ func (cs *clientSession) awaitsAnswer(b []byte) bool {
 
 // mayForward reports whether the session's server may get these messages now. A primary that drains before a switchover
 // gets only the rest of open work, and calls of currval and lastval, whose values would be lost with it. On the next
-// primary, sessions with LISTEN are resumed first, so that they miss no notification. The caller holds cs.mu.
+// primary, the movers of all gateways are resumed first (movers.go). The caller holds cs.mu.
 func (cs *clientSession) mayForward(b []byte) bool {
 	return cs.server.to.reads || cs.g.withTable(func(t *routingTable) bool {
 		draining := cs.g.primaryDraining.Load()
 		// cs.finishing lets a session go on like an open transaction, so that it can release a lock or a cursor.
 		finishes := cs.state.InTransaction() || cs.finishing || (draining && pgsession.MayReadSequence(b))
-		return t.Serves(cs.server.to, finishes) && (draining || !cs.g.awaitsListeners())
+		return t.Serves(cs.server.to, finishes) && (draining || !cs.g.awaitsMovers())
 	})
 }
 
@@ -149,7 +149,7 @@ func (cs *clientSession) mayForward(b []byte) bool {
 // login at a primary that has just appeared.
 func (cs *clientSession) extendWait(late bool) (<-chan time.Time, bool) {
 	// The time does not run while a switchover drains, nor while the sessions ahead of this one advance.
-	inQueue := cs.at.Load() == nil || cs.g.withTable(func(*routingTable) bool { return cs.g.awaitsListeners() })
+	inQueue := cs.at.Load() == nil || cs.g.withTable(func(*routingTable) bool { return cs.g.awaitsMovers() })
 	if more := cs.g.patience(cs.port, inQueue); more > 0 {
 		return time.After(more), false
 	}
@@ -162,6 +162,7 @@ func (cs *clientSession) extendWait(late bool) (<-chan time.Time, bool) {
 // trackFrontend tracks messages that go to the server now, and returns what it gets. The caller holds cs.mu.
 func (cs *clientSession) trackFrontend(b []byte) []byte {
 	cs.queued = false
+	cs.setMover(false) // a switchover has to prepare it again
 	if !cs.state.Waiting() {
 		cs.silentSince = time.Now()
 	}

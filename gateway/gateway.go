@@ -116,11 +116,12 @@ type Gateway struct {
 	refusalTLS      *tls.Config              // the last clientTLS
 	inspectionDelay atomic.Int64             // the constant, but for tests
 	finishTimeout   atomic.Int64             // likewise
-	preparing       int                      // runs of prepareSwitchover
-	movingListeners atomic.Int32             // see holdForListener
-	listenerMovedAt time.Time                // likewise
-	primarySince    time.Time                // when loggedPrimary appeared
-	losses          sessionLosses            // since the start
+	drains          atomic.Uint64            // how often primaryDraining has changed
+	preparing       int                      // runs of a drain
+	finishing       int                      // those of them in which sessions may still begin transactions
+	movers          moverWait
+	primarySince    time.Time     // when loggedPrimary appeared
+	losses          sessionLosses // since the start
 	loggedLosses    sessionLosses
 	spares          spareKeeper
 	handovers       handoverLog
@@ -145,7 +146,7 @@ func New(opt Options) *Gateway {
 	g.linkCancels, g.directory = map[cluster.NodeName]context.CancelFunc{}, newDirectory(opt)
 	g.linkErrors, g.sessions, g.pendingLookups = map[cluster.NodeName]string{}, map[string]*clientSession{}, map[uint64]pendingLookup{}
 	g.orphans, g.relayedCancels = map[cluster.NodeName][]orphan{}, map[string]chan struct{}{}
-	g.clientSockets = newClientSockets()
+	g.clientSockets, g.movers.sessions = newClientSockets(), map[*clientSession]bool{}
 	g.m.maxLag = opt.MaxLag
 	g.m.SetStandingSpares(opt.Spares)
 	g.spares = spareKeeper{g: g, sets: map[cluster.NodeName]*spareSet{}, times: defaultSpareTimes}
@@ -267,9 +268,7 @@ func (g *Gateway) handleNodeEvent(e Event) {
 		g.execute(g.m.Step(e))
 		return
 	}
-	for _, cs := range g.sessions {
-		notify(cs.wake)
-	}
+	g.wakeSessions()
 	defer notify(g.opt.NodeEvents)
 	defer g.followPlans()
 	blocked, mismatch, ours := g.m.blockedReason(), g.m.clusterMismatch(), g.m.chosen // before the event, to notice changes
@@ -278,11 +277,7 @@ func (g *Gateway) handleNodeEvent(e Event) {
 	}
 	if u, update := e.(UpdateReceived); update {
 		g.handovers.learn(u.News.Service, g.m.primaryService())
-		// When a drain begins, the sessions' state is read from the primary while that is still possible.
-		if now := g.m.primaryDraining(); g.primaryDraining.Swap(now) != now && now && len(g.sessions) > 0 {
-			g.preparing++
-			go g.prepareSwitchover(g.spares.plan, g.m.drain())
-		}
+		g.followDrain()
 		g.requestStatsReport()
 	}
 	if _, linked := e.(LinkUp); linked || len(g.m.nodes) == 0 || g.m.chosen != ours {
@@ -299,9 +294,9 @@ func (g *Gateway) handleNodeEvent(e Event) {
 	case ok && (to.Node != g.loggedPrimary.Node || to.epoch != g.loggedPrimary.epoch):
 		g.opt.Log.Info("routing clients to the primary", "peer", string(to.Node), "epoch", uint64(to.epoch))
 		g.loggedPrimary, g.primarySince = to, time.Now()
-		// Other sessions wait so long for the first of those with LISTEN to be resumed.
-		time.AfterFunc(maxListenerWait, func() {
-			g.wakeSessions()
+		// Other sessions wait so long for the first of those that have to be resumed before them.
+		time.AfterFunc(maxMoverWait, func() {
+			g.wakeUnlessMoversAdvance()
 			g.logLosses()
 		})
 	case !ok && g.loggedPrimary.Node != "" && g.m.primaryDraining():
@@ -320,6 +315,7 @@ func (g *Gateway) followPlans() {
 	}
 	g.spares.review()
 	g.reviewReaders()
+	g.reviewMovers()
 }
 
 // patience returns how much longer a client waits whose own time is up. That time does not run while a switchover drains,

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -27,6 +28,7 @@ type handoverLab struct {
 	old, next *labServer   // the primary and the standby
 	serving   view.Service // of old, outside a switchover
 	drain     time.Duration
+	ownXID    *atomic.Uint64 // the transaction that the nodes call their own
 }
 
 type labServer struct {
@@ -36,8 +38,11 @@ type labServer struct {
 
 func newHandoverLab(t *testing.T, pgLab *pgtest.Lab) *handoverLab {
 	t.Helper()
+	own := new(atomic.Uint64)
+	ownsXIDs := func(xids []uint64) bool { return slices.Equal(xids, []uint64{own.Load()}) }
 	first := newSessionLab(t, 3*testTimeout, nil, nil, spareHost{func() string { return "same" }}.install, func(l *lab, opt *Options) {
 		opt.Spares = false
+		l.a.server.OwnsXIDs, l.b.server.OwnsXIDs = ownsXIDs, ownsXIDs
 		l.a.setService(view.Service{})
 	})
 	second := &lab{t: t, spareTimes: defaultSpareTimes}
@@ -46,7 +51,7 @@ func newHandoverLab(t *testing.T, pgLab *pgtest.Lab) *handoverLab {
 	first.addRole(a, "app")
 	a.Append("pg_hba.conf", "local replication all trust\n")
 	a.One("create table t (i int); select pg_reload_conf()")
-	l := &handoverLab{t: t, gateways: [2]*failoverLab{{lab: first}, {lab: second}}, drain: testTimeout}
+	l := &handoverLab{t: t, gateways: [2]*failoverLab{{lab: first}, {lab: second}}, drain: testTimeout, ownXID: own}
 	l.old, l.next = &labServer{a, first.a}, &labServer{a.Backup("b", ""), first.b}
 	first.a.port, first.b.port = l.old.Port, l.next.Port
 	l.serve(cluster.Position{})

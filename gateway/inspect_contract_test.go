@@ -203,7 +203,7 @@ func TestContractListener(t *testing.T) {
 			f.changeAfter(func() {
 				f.pg.One(pgtest.TerminateSQL(f.pg.Lab.Version, int(listener.PID())))
 				pgtest.Wait(t, "the listener is first in the queue", testTimeout, func() bool {
-					return f.g.withTable(func(*routingTable) bool { return len(f.g.m.queues[ToPrimary].byAddress[fromListeners]) == 1 })
+					return f.g.withTable(func(*routingTable) bool { return len(f.g.m.queues[ToPrimary].byAddress[fromMovers]) == 1 })
 				})
 				if missed {
 					pgtest.Query(t, f.pg.Conn(), `notify "Jobs"`)

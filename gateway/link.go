@@ -237,7 +237,7 @@ func (g *Gateway) sendProbes(c net.Conn, l *link) error {
 		l.statsDue, q.Unprepared = false, report && g.unprepared() // Unprepared: a switchover has to wait for us
 		if report {
 			l.pending = g.pendingMoves(l.node)
-			q.Pending = l.pending
+			q.Pending, q.Progress = l.pending, handoverProgress{Step: g.drainStep(), Movers: g.movers.own}
 		}
 		g.mu.Unlock()
 		if report {

@@ -59,6 +59,8 @@ type NodeUpdate struct {
 	FindsCommits bool `json:"finds_commits,omitempty"` // LoginLookup.Commits is served
 	Exposed      bool `json:"exposed,omitempty"`       // its sessions may see a commit that is not replicated
 
+	Gateways handoverProgress `json:"gateways,omitzero"` // see NodeServer.progressFor; it is told if Service has a Run
+
 	ClientTCP *clientauth.TCPSettings `json:"client_tcp,omitempty"` // of its Postgres; nil: it has none
 	Listening clientauth.Listening    `json:"listening,omitzero"`   // where its Postgres listens, if that serves
 
@@ -85,6 +87,7 @@ type LoginLookup struct {
 	Guard   *guardRequest    `json:"guard,omitempty"`   // with WAL: what the node does first; 0.4.0 ignores it
 	Commits *commitQuestion  `json:"commits,omitempty"` // if set, only LoginInfo.Commits is wanted
 	Catalog *catalogQuestion `json:"catalog,omitempty"` // if set, only LoginInfo.Stamp is wanted, of that catalog
+	XIDs    []uint64         `json:"xids,omitempty"`    // if set, only LoginInfo.OwnsXIDs is wanted
 }
 
 // LoginInfo is a node's response to a login lookup.
@@ -112,7 +115,8 @@ type LoginInfo struct {
 
 	CodeAtLogin bool `json:"code_at_login,omitempty"` // with Error: that is why there is no Stamp
 
-	Commits *commitAnswer `json:"commits,omitempty"`
+	Commits  *commitAnswer `json:"commits,omitempty"`
+	OwnsXIDs bool          `json:"owns_xids,omitempty"` // see NodeServer.OwnsXIDs
 }
 
 // LinkRequest is a gateway's message to a node.
@@ -123,8 +127,9 @@ type LinkRequest struct {
 	// is announced, because on a busy machine an answer to the announcement may come too late.
 	Unprepared bool `json:"unprepared,omitempty"`
 	// Pending comes with Self: the sessions that have yet to log in at the next primary, or to leave this standby.
-	Pending         pendingMoves `json:"pending,omitzero"`
-	gatewayBaseline              // comes with Self
+	Pending         pendingMoves     `json:"pending,omitzero"`
+	Progress        handoverProgress `json:"progress,omitzero"` // comes with Self
+	gatewayBaseline                  // likewise
 	// KnowsTunnels comes with Self: the gateway obeys NodeUpdate.Tunnel.
 	KnowsTunnels bool `json:"knows_tunnels,omitempty"`
 

@@ -76,7 +76,7 @@ func (cs *clientSession) acquireServer(ctx context.Context, reader readerKind, l
 	e := ClientArrived{Door: cs.port, reader: reader}
 	cs.mu.Lock()
 	if cs.state.MovesListener() {
-		e.From, e.reader = fromListeners, aheadReader // with LISTEN, it goes first and to the primary
+		e.From, e.reader = fromMovers, aheadReader // with LISTEN, it goes first and to the primary
 	}
 	cs.mu.Unlock()
 	cs.g.mu.Lock()

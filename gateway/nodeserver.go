@@ -83,6 +83,8 @@ type NodeServer struct {
 	ReaderLogins func() bool
 	// Commits, if set, lets gateways find out what became of unanswered commits.
 	Commits commitFinder
+	// OwnsXIDs, if set, reports whether the node has committed all of these transactions itself, without a notification.
+	OwnsXIDs func([]uint64) bool
 	// Query, if set, returns the last value of statements in a database. It spares gateways a login to check for changed routines.
 	Query func(ctx context.Context, database, sql string) (string, error)
 	// ClientTCP, if set, returns the settings that gateways apply to their clients' connections, or nil.
@@ -131,6 +133,7 @@ type linkedGateway struct {
 	cancels   []RelayedCancel // for the next update; guarded by NodeServer.mu
 	open      atomic.Int64    // its share of NodeServer.open
 	pending   atomic.Pointer[pendingMoves]
+	progress  handoverProgress // guarded by NodeServer.mu
 
 	conn         net.Conn
 	since        time.Time
@@ -172,6 +175,7 @@ func (h *NodeServer) Serve(ctx context.Context, c *tls.Conn) {
 	h.mu.Unlock()
 	h.reportOpenTransactions()
 	h.reportPending()
+	h.recordProgress(l, handoverProgress{}, 0) // the others no longer wait for it
 }
 
 // reportOpenTransactions calls Open if the number of open transactions has changed.
@@ -241,6 +245,7 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 		if n.Service, err = h.sampleService(ctx); err == nil {
 			// After the sample: a serving node has already applied its current pg_hba.conf.
 			n.Shut = h.blockedReason(ctx, l, from)
+			n.Gateways = h.progressFor(l, n.Holds)
 			if h.Listening != nil {
 				n.Listening = h.Listening()
 			}
@@ -369,6 +374,7 @@ func (h *NodeServer) recordStats(l *linkedGateway, q LinkRequest, from netip.Add
 	}
 	l.open.Store(int64(open))
 	l.pending.Store(new(q.Pending))
+	h.recordProgress(l, q.Progress, open)
 	h.reportOpenTransactions()
 	h.reportPending()
 }
@@ -401,6 +407,8 @@ func (h *NodeServer) lookupLogin(ctx context.Context, r LoginLookup, from netip.
 		a.Stamp, err = h.lookupCatalogStamp(ctx, r.Catalog.Database)
 	case r.Commits != nil:
 		a.Commits, err = h.lookupCommits(ctx, r.Commits)
+	case r.XIDs != nil:
+		a.OwnsXIDs, err = h.OwnsXIDs != nil && h.OwnsXIDs(r.XIDs), nil
 	case r.WAL && h.Replicated != nil:
 		a, err = h.lookupWALProgress(ctx, r.Guard)
 	case h.Login != nil:

@@ -187,7 +187,7 @@ func (cs *clientSession) restoreState(b *backend, proof []byte) (onlyReads bool,
 		return false, err
 	}
 	// A session with LISTEN must not go on if it may have missed a notification.
-	if err := cs.state.CheckListener(b.Server); err != nil {
+	if err := cs.state.CheckListener(b.Server, func(xids []uint64) bool { return cs.g.nodeOwns(b.to, xids) }); err != nil {
 		return false, err
 	}
 	toClient, differs := cs.state.CompareParameters(b.Reported)
@@ -199,4 +199,12 @@ func (cs *clientSession) restoreState(b *backend, proof []byte) (onlyReads bool,
 		return false, err
 	}
 	return pgsession.ProveRead(b.Server, proof)
+}
+
+// nodeOwns reports whether a server's node has committed all of these transactions itself.
+func (g *Gateway) nodeOwns(at Target, xids []uint64) bool {
+	g.mu.Lock()
+	l := g.links[at.Link]
+	g.mu.Unlock()
+	return g.lookupOn(g.linkCtx, l, LoginLookup{XIDs: xids}, 2*lookupTimeout).OwnsXIDs
 }

@@ -75,7 +75,8 @@ type nodeState struct {
 	readerLogins        bool   // likewise
 	findsCommits        bool   // likewise
 
-	tunnels *tunnelRoute // likewise
+	tunnels  *tunnelRoute     // likewise
+	gateways handoverProgress // likewise
 }
 
 func newRoutingTable() routingTable {
@@ -119,7 +120,7 @@ func (t *routingTable) applyUpdate(node cluster.NodeName, link uint64, n NodeUpd
 func (e nodeState) after(n NodeUpdate) nodeState {
 	e.service, e.probeAnswered, e.blocked, e.reported = n.Service, n.Answer, n.Shut, true
 	e.servesLogins, e.moves, e.keepsReaders, e.findsCommits = n.Logins, n.Moves, n.KeepsReaders, n.FindsCommits
-	e.readerLogins, e.tunnels = n.ReaderLogins, n.tunnels
+	e.readerLogins, e.tunnels, e.gateways = n.ReaderLogins, n.tunnels, n.Gateways
 	// A node may report a port that Docker has published. Direct is its own address, with the real port of Postgres.
 	if n.Direct.IsValid() && n.Direct.Addr().String() == e.host { // nothing translates addresses on the way to this node
 		e.service.Port = int(n.Direct.Port())

@@ -36,6 +36,22 @@ func (t *routingTable) drain() (longest time.Duration) {
 	return longest
 }
 
+// drainedTo returns the step that every gateway has reached in the primary's drain, if its node tells.
+func (t *routingTable) drainedTo() (step drainStep, told bool) {
+	if e := t.nodes[t.drainingNode()]; e != nil {
+		return e.gateways.Step, e.service.Run != 0
+	}
+	return stepWorking, false
+}
+
+// moversElsewhere returns how many sessions of other gateways have yet to be resumed before the primary's clients go on.
+func (t *routingTable) moversElsewhere() int {
+	if to, serves := t.primary(); serves {
+		return t.nodes[to.Node].gateways.Movers
+	}
+	return 0
+}
+
 // keepsReaders reports whether every linked node allows kept sessions on the read port. ownCertificate means
 // that the gateway has one of the user's.
 func (t *routingTable) keepsReaders(ownCertificate bool) (yes bool) {

@@ -61,6 +61,7 @@ type clientSession struct {
 	failed        bool // the client was sent a FATAL error
 	guarded       bool // see guardsCommits
 	finishing     bool // a switchover lets it go on like an open transaction, so that it can release what it holds
+	mover         bool // other clients wait for it on the next primary: see movers.go
 
 	inspectionScheduled, inspectionDue bool // see scheduleInspection
 
@@ -163,6 +164,7 @@ func (cs *clientSession) close() {
 	cs.g.mu.Unlock()
 	cs.mu.Lock()
 	cs.stopped = true
+	cs.setMover(false)
 	b, runs := cs.server, cs.state.Waiting()
 	cs.mu.Unlock()
 	if b != nil {

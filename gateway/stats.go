@@ -144,8 +144,8 @@ func (g *Gateway) countOutcome(o commitOutcome, v pgsession.Verdict) {
 func (g *Gateway) scheduleLossLog() {
 	// Only the first loss since the last entry starts a timer, and only if there has been a primary for a while. Just
 	// after a change of primary, the entry for that change covers it.
-	if g.losses.all == g.loggedLosses.all && g.loggedPrimary.Node != "" && time.Since(g.primarySince) >= maxListenerWait {
-		time.AfterFunc(maxListenerWait, func() {
+	if g.losses.all == g.loggedLosses.all && g.loggedPrimary.Node != "" && time.Since(g.primarySince) >= maxMoverWait {
+		time.AfterFunc(maxMoverWait, func() {
 			if g.Primary() != "" { // otherwise the next primary's arrival does it
 				g.logLosses()
 			}

@@ -10,7 +10,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -176,34 +175,4 @@ func TestLoginIsRepeatedAfterLongQueue(t *testing.T) {
 	default:
 		t.Error("no login has failed")
 	}
-}
-
-// TestOthersWaitWhileListenersAdvance: a commit would end the listeners that are still in the queue (PROTOCOL 16.20).
-func TestOthersWaitWhileListenersAdvance(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		waiter := &clientSession{wake: make(chan struct{}, 1)}
-		g := &Gateway{primarySince: time.Now(), sessions: map[string]*clientSession{"": waiter}}
-		holds := func() bool {
-			g.mu.Lock()
-			defer g.mu.Unlock()
-			return g.awaitsListeners()
-		}
-		var moved []func()
-		for range 12 {
-			moved = append(moved, g.holdForListener())
-		}
-		for i := range 10 {
-			if time.Sleep(maxListenerWait / 2); !holds() {
-				t.Fatalf("the others go on before listener %d", i+1)
-			}
-			moved[i]()
-		}
-		stalledAt := time.Now()
-		if <-waiter.wake; holds() || time.Since(stalledAt) != maxListenerWait {
-			t.Errorf("listeners that hang have held up the others for %s", time.Since(stalledAt))
-		}
-		if moved[10](); holds() {
-			t.Error("the others are held a second time")
-		}
-	})
 }

@@ -11,15 +11,15 @@ type waitQueue struct {
 	byAddress map[string][]ClientID // waiting clients by address
 }
 
-// fromListeners stands for the address of sessions that listen. They go before all others, whose commits would end them
+// fromMovers stands for the address of sessions that listen. They go before all others, whose commits would end them
 // (PROTOCOL 16.20).
-const fromListeners = "listeners"
+const fromMovers = "movers"
 
 func (l *waitQueue) empty() bool { return len(l.addresses) == 0 }
 
 // next returns the client that gets the next server.
 func (l *waitQueue) next() ClientID {
-	if ids := l.byAddress[fromListeners]; len(ids) > 0 {
+	if ids := l.byAddress[fromMovers]; len(ids) > 0 {
 		return ids[0]
 	}
 	return l.byAddress[l.addresses[0]][0]

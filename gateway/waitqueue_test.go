@@ -41,7 +41,7 @@ func TestListenersFirst(t *testing.T) {
 			want = append(want, fmt.Sprintf("dial %d b", id+1))
 		}
 	}
-	expectActions(t, m, "a backlog", append(events, ClientArrived{Client: 101, From: fromListeners}, ClientArrived{Client: 102, From: fromListeners}))
+	expectActions(t, m, "a backlog", append(events, ClientArrived{Client: 101, From: fromMovers}, ClientArrived{Client: 102, From: fromMovers}))
 	expectActions(t, m, "b takes over", []Event{update("b", 2, primary(5), 0)}, want...)
 }
 

@@ -38,6 +38,8 @@ func (c gatewayClients) query(ctx context.Context, database, sql string) (string
 	return c.n.clients.Query(ctx, database, sql)
 }
 
+func (c gatewayClients) ownsXIDs(xids []uint64) bool { return c.n.clients.OwnsXIDs(xids) }
+
 func (c gatewayClients) tcpSettings() *clientauth.TCPSettings { return c.n.clients.TCPSettings() }
 
 // missedRules returns the rules that some linked gateway does not apply to its clients.

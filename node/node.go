@@ -248,7 +248,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 		n.gateways.Open = n.links.setOpenTransactions
 		n.gateways.Moves, n.gateways.Commits = gatewayClients{n}, gatewayCommits{n}
 		n.gateways.Query, n.gateways.SpareRoom = gatewayClients{n}.query, gatewayClients{n}.spareRoom
-		n.gateways.ReaderLogins = gatewayClients{n}.allowsReaderLogins
+		n.gateways.ReaderLogins, n.gateways.OwnsXIDs = gatewayClients{n}.allowsReaderLogins, gatewayClients{n}.ownsXIDs
 	}
 	if n.opt.Config.ShareSockets && !n.opt.Config.Witness() {
 		n.relayed = newRelayReceiver(n)

@@ -124,6 +124,8 @@ type server struct {
 	unregistered chan struct{} // closed once it has exited and the supervisor has forgotten it
 	unopened     atomic.Bool   // it was elected, and accepted no connections yet when Start returned
 
+	ownXIDs ownXIDs
+
 	stoppingSince atomic.Pointer[time.Time] // when a shutdown was first seen
 
 	// Guarded by supervisor.mu.

@@ -105,6 +105,7 @@ type session struct {
 	users   int                    // reference count of a pooled session; guarded by sessionPool.mu
 	grace   func() time.Duration   // see outliveDeadline; nil: none
 
+	ownXIDs    *ownXIDs          // of its server
 	abandoning *logfilter.Window // tells the log filter that we have given up a statement or a login
 
 	// Guarded by busy.
@@ -374,7 +375,7 @@ func (p *Postgres) dial(ctx context.Context, s *server, db string, params map[st
 		cfg.ConnectTimeout = time.Hour // every later one waits for it
 	}
 	cfg.RuntimeParams = params
-	out := &session{abandoning: &p.abandoning, busy: make(chan struct{}, 1), grace: p.loginTimeout, prepared: map[string]string{}}
+	out := &session{ownXIDs: &s.ownXIDs, abandoning: &p.abandoning, busy: make(chan struct{}, 1), grace: p.loginTimeout, prepared: map[string]string{}}
 	cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
 		if n.SeverityUnlocalized == "WARNING" {
 			out.warning.CompareAndSwap(nil, &n.Message)

@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -204,7 +205,7 @@ func TestWarningAtLogin(t *testing.T) {
 	for want, atCommit := range map[string][]pgproto3.BackendMessage{"<nil>": nil, "write barrier: " + cancelled: {warning(cancelled)}} {
 		p := fakeServer(t, func(sql string) []pgproto3.BackendMessage {
 			if strings.Contains(sql, "pg_logical_emit_message") {
-				return append(oneRow("0/3000148"), atCommit...)
+				return slices.Concat(oneRow("0/3000148"), oneRow("731"), atCommit)
 			}
 			return oneRow("0") // no earlier barrier waits
 		}, warning(`database "postgres" has a collation version mismatch`))

@@ -135,7 +135,7 @@ func (p *Postgres) writeBarrier(ctx context.Context, name, commit string) (clust
 		return 0, fmt.Errorf("write barrier: %w", err)
 	}
 	defer b.close()
-	out, err := b.query(ctx, "SELECT pg_logical_emit_message(true, '"+cluster.MessagePrefix+"', 'barrier')")
+	out, err := b.commitOwn(ctx, "SELECT pg_logical_emit_message(true, '"+cluster.MessagePrefix+"', 'barrier')")
 	if err != nil {
 		return 0, fmt.Errorf("write barrier: %w", err)
 	}

@@ -13,10 +13,7 @@ import (
 // a suspected temporary table may be gone. An "inspection" replaces that guess. It is one query of the gateway on the
 // idle session, whose answer the client never sees. Settings and prepared statements from it can be made again on the
 // next server. The rest are "holds", such as cursors and advisory locks. Any hold "pins" the session: it ends with its
-// server.
-//
-// A "listener", whose only holds are LISTEN channels, can move in a switchover. Every transaction that notifies changes
-// pg_current_snapshot(). So if the next primary has the snapshot of the last inspection, nothing was missed.
+// server. The exception is a switchover, which can move LISTEN (listener.go).
 
 // inspectionSQL lists what a session has on its server (PROTOCOL 16.19). It calls functions instead of reading their
 // views, which a backend would first have to load. Its operators are qualified, because search_path is the client's.
@@ -34,12 +31,6 @@ UNION ALL SELECT 'setting', n, pg_catalog.quote_literal(v) FROM (
 	UNION ALL SELECT pg_catalog.unnest(pg_catalog.string_to_array(:names, ' '))) s (n), pg_catalog.current_setting(n, true) v
 	WHERE v IS NOT NULL`
 
-// listenerMove is what lets a listener move to the next primary without missing a notification (PROTOCOL 16.20).
-type listenerMove struct {
-	channels []string // quoted
-	snapshot string   // empty: the session has sent something since, so it cannot move
-}
-
 // inspectable reports whether an inspection could change what becomes of the session.
 // pinnedBy is a reason that no inspection can dismiss, and uninspectable means too many custom settings to ask for.
 func (s *Session) inspectable() bool { return s.pinnedBy == "" && !s.uninspectable }
@@ -52,11 +43,6 @@ func (s *Session) WantsInspection() bool { return s.doubtsHolds && len(s.holds) 
 // Uninspected reports whether the session has run statements since its last inspection. Functions may have changed its state.
 func (s *Session) Uninspected() bool { return s.uninspected && s.inspectable() }
 
-// Listens reports whether nothing but LISTEN pins the session.
-func (s *Session) Listens() bool {
-	return len(s.holds) > 0 && s.inspectable() && !slices.ContainsFunc(s.holds, func(h hold) bool { return h.why != pinListen })
-}
-
 // HoldsWork reports whether the session may hold a cursor, a lock or a temporary table, which clients often keep only for one
 // request, and whether it has acquired or released something since its last inspection.
 func (s *Session) HoldsWork() (holds, recently bool) {
@@ -64,12 +50,6 @@ func (s *Session) HoldsWork() (holds, recently bool) {
 		return h.why == pinCursor || h.why == pinLock || h.why == pinTemporary
 	}), s.doubtsHolds
 }
-
-// MovesListener reports whether the session listens, and is to be resumed before anybody writes.
-func (s *Session) MovesListener() bool { return s.listener.snapshot != "" && s.Listens() }
-
-// ListenerMoved records that the session has been resumed. It moves again only after another inspection.
-func (s *Session) ListenerMoved() { s.listener = listenerMove{} }
 
 // Inspect returns the messages that ask the server for the session's state, or nil unless the session is idle. planned
 // means that a switchover is imminent.

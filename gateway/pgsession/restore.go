@@ -204,21 +204,6 @@ func runSteps(b *Server, steps [][]byte, check func(step int, m message) error) 
 	return nil
 }
 
-var errMissedNotifications = errors.New("it used LISTEN, and may have missed notifications")
-
-// CheckListener fails if the restored session listens, and a transaction has ended since it last did. Any that notifies
-// has an ID, so it changes the snapshot (PROTOCOL 16.20).
-func (s *Session) CheckListener(b *Server) error {
-	if !s.MovesListener() {
-		return nil
-	}
-	x, err := runOwn(b, encodeOwn("SELECT pg_catalog.pg_current_snapshot()", nil, nil), ownReadies)
-	if err == nil && (len(x.rows) != 1 || !slices.Equal(x.rows[0], []string{s.listener.snapshot})) {
-		err = errMissedNotifications
-	}
-	return err
-}
-
 // mayDiffer are the reported parameters that may differ on the new server; the client is notified. Drivers rely on all
 // others to build statements.
 var mayDiffer = []string{"server_version", "in_hot_standby", "default_transaction_read_only"}
