@@ -24,6 +24,7 @@ func (h *handover) stopForTarget(m *Machine) {
 	// If the gateways were told the target, Postgres may be killed once all sessions are idle and the target has all
 	// WAL: a shutdown would wait for the exit of every session (PROTOCOL 10.1.i).
 	t.KillIfIdle = h.preparation.announced && !m.stop.begun // a stopped container leaves data that is shut down
+	t.HoldersLast = h.preparation.announced
 	t.GiveUpSlots = h.request != nil && h.request.MayLoseSlots
 	if h.kind == handoverForRestore {
 		// The rest of the WAL is archived here, because the successor has other data and will not do it.

@@ -268,7 +268,9 @@ type Task struct {
 	// KillIfIdle lets TaskSwitchover kill Postgres instead of shutting it down, if all sessions are idle and the target
 	// has all WAL (PROTOCOL 10.1.i).
 	KillIfIdle bool
-	LastWAL    bool // TaskSwitchover: archive the rest of the WAL, because no successor will
+	// HoldersLast makes TaskSwitchover end the holders of advisory locks after all other sessions (PROTOCOL 10.1.j).
+	HoldersLast bool
+	LastWAL     bool // TaskSwitchover: archive the rest of the WAL, because no successor will
 
 	GiveUpSlots bool // TaskSwitchover, TaskStop: an operator has accepted the loss of logical slots (PROTOCOL 12.10.b)
 
@@ -362,7 +364,7 @@ type Result struct {
 	Weak      int                // TaskCheckImage: how many roles, databases and functions lower synchronous_commit
 	NotCopied []string           // TaskCheckImage: what is not replicated to standbys
 
-	Orderly  bool                // TaskSwitchover: Position is the end of all WAL that Postgres has inserted
+	Orderly  bool                // TaskSwitchover: Position is the end of all WAL that was inserted, and Task.HoldersLast is met
 	Forged   bool                // TaskProbeCommits: commits do not wait, so an acknowledgement was forged
 	Speed    cluster.SpeedSample // TaskMeasure
 	Unlogged bool                // TaskMeasure: there may be unlogged relations

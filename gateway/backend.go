@@ -19,8 +19,8 @@ import (
 //  1. If a healthy server has ended the session on purpose, the client gets its FATAL error, and the session ends.
 //  2. Otherwise an unanswered commit is looked up in the WAL of the next primary.
 //  3. pgsession gives a "verdict": which errors the client gets, what is sent again, and whether the session goes on.
-//  4. The session reconnects at once if something is to be sent again, or if it has used LISTEN and must not miss a
-//     notification. Any other reconnects at its client's next message.
+//  4. The session reconnects at once if something is to be sent again, or if it takes LISTEN or advisory locks
+//     along. Any other reconnects at its client's next message.
 
 // backend is a kept session's connection to Postgres.
 type backend struct {
@@ -164,6 +164,7 @@ func (cs *clientSession) followVerdict(ctx context.Context, reset bool) {
 		cs.routines.active(time.Now())
 	}
 	cs.mu.Unlock()
+	cs.judgeLocks(ctx)
 	outcome := cs.outcomes.resolve(ctx)
 	cs.routines.judgeLoss(ctx) // gets what is known of the database's functions, for the verdict
 	cs.mu.Lock()
@@ -171,7 +172,7 @@ func (cs *clientSession) followVerdict(ctx context.Context, reset bool) {
 		cs.state.ExpectHandover()
 	}
 	v := cs.state.ServerLost()
-	moves := v.Over == "" && cs.state.MovesListener()
+	moves := v.Over == "" && cs.state.GoesFirst()
 	if moves && !cs.stopped {
 		cs.setMover(true)
 	}

@@ -18,6 +18,7 @@
 //   - inspect.go asks the server for the session's state, and catalog*.go for what a database's code may do. limits.go
 //     reports what would end sessions at a failover.
 //   - drain.go gets it ready for a switchover, and movers.go lets some sessions go first after that. nodedrain.go is the nodes' part.
+//     locks.go takes its advisory locks along.
 //   - reconnect.go resumes it on the new primary, when its turn has come (turns.go), unless it may miss rows (unlogged.go).
 //     handoverlog.go knows which primaries have passed on all their WAL.
 //   - outcome.go and commitlookup.go answer a commit in doubt. nodecommits.go is the nodes' part.

@@ -9,7 +9,8 @@ import (
 )
 
 // Before a primary stops on purpose, it "drains": open transactions finish, and gateways hold all other messages. This file
-// gets the sessions ready in that time. It has each one "inspected", by a query for its state (inspect.go).
+// gets the sessions ready in that time. It has each one "inspected", by a query for its state (inspect.go), and has its advisory
+// locks taken at the next primary (locks.go).
 //
 // A "listener" is a session with LISTEN. It can move only if no transaction commits between its last inspection and its
 // LISTEN on the next primary, since that might have notified it. So it is inspected when every gateway has ended its work,
@@ -54,6 +55,7 @@ type drain struct {
 	g        *Gateway
 	number   uint64          // counts the drains, because one may be called off and the next begin at once
 	plan     *switchoverPlan // nil unless the switchover was announced before
+	target   *spareSet       // where advisory locks go; nil: they cannot move
 	finishBy time.Time       // the rest of the drain is for the last inspections
 	sessions []*clientSession
 }
@@ -71,6 +73,9 @@ func (g *Gateway) followDrain() {
 	}
 	finish := time.Duration(g.finishTimeout.Load()) + cmp.Or(g.m.drain(), time.Second) - time.Second
 	d := &drain{g: g, number: number, plan: g.spares.plan, finishBy: time.Now().Add(finish)}
+	if _, told := g.m.drainedTo(); told { // a node of 0.4.0 would not prove a handover
+		d.target = g.spares.sets[g.m.nextPrimary()]
+	}
 	g.preparing++
 	g.finishing++
 	go d.run()
@@ -125,6 +130,7 @@ func (d *drain) finishWork() {
 	}
 	d.awaitSessions(d.finishBy, func(cs *clientSession) bool {
 		holds, recently := cs.state.HoldsWork()
+		holds = holds && !d.mayKeepLocks(cs)
 		if holds && recently && !cs.finishing {
 			notify(cs.wake)
 		}
@@ -135,7 +141,7 @@ func (d *drain) finishWork() {
 		if cs.state.Uninspected() && (!cs.early.covers(d.plan) || cs.state.PinnedBy() != "") {
 			cs.inspect(false)
 		}
-		return !refreshing && !cs.finishing && !cs.state.InTransaction() && !cs.state.Busy()
+		return !refreshing && !cs.finishing && !cs.state.InTransaction() && !cs.state.Busy() && d.moveLocks(cs)
 	})
 	for _, cs := range d.sessions {
 		cs.mu.Lock()
@@ -160,7 +166,7 @@ func (d *drain) inspectLast() {
 			cs.inspect(asked[cs])
 			return false
 		}
-		return !cs.state.Busy() && !cs.state.InTransaction()
+		return !cs.state.Busy() && !cs.state.InTransaction() && d.moveLocks(cs)
 	})
 }
 

@@ -162,7 +162,9 @@ func (cs *clientSession) extendWait(late bool) (<-chan time.Time, bool) {
 // trackFrontend tracks messages that go to the server now, and returns what it gets. The caller holds cs.mu.
 func (cs *clientSession) trackFrontend(b []byte) []byte {
 	cs.queued = false
-	cs.setMover(false) // a switchover has to prepare it again
+	// A switchover has to prepare it again.
+	cs.setMover(false)
+	cs.dropLockSpare()
 	if !cs.state.Waiting() {
 		cs.silentSince = time.Now()
 	}

@@ -75,8 +75,8 @@ func (cs *clientSession) acquireServer(ctx context.Context, reader readerKind, l
 	// reader matters on the read port, where it restricts the servers that the session may get.
 	e := ClientArrived{Door: cs.port, reader: reader}
 	cs.mu.Lock()
-	if cs.state.MovesListener() {
-		e.From, e.reader = fromMovers, aheadReader // with LISTEN, it goes first and to the primary
+	if cs.state.GoesFirst() {
+		e.From, e.reader = fromMovers, aheadReader // it goes first, and to the primary
 	}
 	cs.mu.Unlock()
 	cs.g.mu.Lock()
@@ -146,6 +146,9 @@ func (cs *clientSession) loginAtServer(ctx context.Context, timeout time.Duratio
 		}
 		cs.g.unregister(s)
 		s.closeServer()
+		if s.spare != nil && s.spare.locks != nil {
+			return nil, fmt.Errorf("%w: %w", errLocksLost, err)
+		}
 		if s.spare != nil { // an ordinary login follows, however late it is
 			continue
 		}

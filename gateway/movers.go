@@ -5,8 +5,9 @@ package gateway
 import "time"
 
 // A "mover" is a session that has to be resumed on the next primary before any other client works there: one with LISTEN,
-// which would miss their notifications. Each gateway reports how many of its movers wait, from the drain on, and the next
-// primary's node tells it the sum of the others. It holds its clients while the total falls (PROTOCOL 16.20).
+// which would miss their notifications, or one with advisory locks, whose client must hear of their loss before another gets
+// them. Each gateway reports how many of its movers wait, from the drain on, and the next primary's node tells it the sum of
+// the others. It holds its clients while the total falls (PROTOCOL 16.20).
 
 const (
 	maxMoverWait  = time.Second      // for the next mover, after a change of primary

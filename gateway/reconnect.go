@@ -3,6 +3,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -32,8 +33,8 @@ func (cs *clientSession) reconnect(ctx context.Context, v pgsession.Verdict) {
 	cs.mu.Unlock()
 	b, onlyReads, err := cs.resume(ctx, v.Proof)
 	cs.mu.Lock()
-	// A session with LISTEN may move only once for each check that it has missed no notification.
-	cs.state.ListenerMoved()
+	cs.state.Resumed()
+	cs.dropLockSpare() // it is the session's backend now, or of no more use
 	cs.retrying = false
 	if cs.cancelPending && retries {
 		err = errCancelled
@@ -100,7 +101,7 @@ func (cs *clientSession) loginAgain(ctx context.Context) (*backend, error) {
 func (cs *clientSession) awaitTurn(b *backend) error {
 	cs.mu.Lock()
 	since := cs.queuedAt
-	if cs.state.MovesListener() { // all others wait for it
+	if cs.state.GoesFirst() { // all others wait for it
 		since = time.Time{}
 	}
 	cs.mu.Unlock()
@@ -121,6 +122,8 @@ func (cs *clientSession) awaitTurn(b *backend) error {
 
 var errCancelled = errors.New("the client has cancelled meanwhile")
 
+const msgNotResumed = "the server has restarted, changed or become unreachable, and this session cannot be resumed: "
+
 // failResume ends a session that could not be resumed. undecided means that its verdict is still open.
 func (cs *clientSession) failResume(err error, undecided bool) {
 	defer cs.stop()
@@ -128,7 +131,7 @@ func (cs *clientSession) failResume(err error, undecided bool) {
 	if cs.port == ToPrimary {
 		cs.g.countEnded(undecided)
 	}
-	code, why := "57P01", "the server has restarted, changed or become unreachable, and this session cannot be resumed: "+err.Error()
+	code, why := "57P01", msgNotResumed+err.Error()
 	switch {
 	case undecided, errors.Is(err, pgsession.ErrCommandInDoubt), errors.Is(err, pgsession.ErrActedOutside):
 		code, why = "08007", why+": check whether your change was committed before you retry it"
@@ -165,7 +168,7 @@ func (cs *clientSession) checkCommitsKept(b *backend) error {
 // cs.busy keeps the state from changing meanwhile. onlyReads is the result of a proof, if there is one.
 func (cs *clientSession) restoreState(b *backend, proof []byte) (onlyReads bool, err error) {
 	defer b.turn.end()
-	if err := cs.checkCommitsKept(b); err != nil {
+	if err := cmp.Or(cs.checkCommitsKept(b), cs.checkLocks(b)); err != nil {
 		return false, err
 	}
 	// The functions that the session has called may have left state in it which this server would lack.

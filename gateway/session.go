@@ -71,6 +71,7 @@ type clientSession struct {
 	routines    routineWatch                     // finds out whether functions may have left state in it
 	catalog     catalogKeeper                    // keeps the knowledge of its database's code current while it writes
 	outcomes    commitResolver                   // finds out what became of an unanswered commit
+	locks       lockMove                         // takes its advisory locks to the next primary
 	pause       forwardPause                     // holds its messages for a moment
 	queuedAt    time.Time                        // when a message last began to wait
 	silentSince time.Time                        // since when the server has owed a response and sent nothing

@@ -34,7 +34,8 @@ var (
 	errConnectionLimit = errors.New("the role or the database has a connection limit, which readers may need")
 )
 
-// spare is a connection that the gateway has vouched for. Nothing is sent on it before the machine's Forward.
+// spare is a connection that the gateway has vouched for. Before the machine's Forward, it is sent nothing but its
+// session's advisory locks.
 type spare struct {
 	pgsession.Spare
 	set      *spareSet
@@ -42,6 +43,8 @@ type spare struct {
 	stamp    string // of its server, from before its login
 	standing bool   // otherwise it is for one switchover
 	retired  bool   // it waits for its turn to be closed; guarded by Gateway.mu
+
+	locks *pgsession.Locks // the advisory locks that it holds for its session; nil: none
 }
 
 // adopt stands in for a login at the primary. Only a round trip will show that the backend has survived.
@@ -125,7 +128,7 @@ func (s *spareSet) retire(cs *clientSession) {
 	time.AfterFunc(wait, func() {
 		s.g.mu.Lock()
 		defer s.g.mu.Unlock()
-		if s.idle[cs] == b {
+		if s.idle[cs] == b && b.retired {
 			s.drop(cs)
 		}
 	})
@@ -140,8 +143,12 @@ func (s *spareSet) dropAll() {
 // release withdraws the gateway's promise for spares, and closes them.
 func (s *spareSet) release(withdrawal vouch, unused map[*clientSession]*spare) {
 	_ = writeLine(s.link.conn, LinkRequest{Vouch: &withdrawal}) // the end of the link does the same
-	for _, b := range unused {
-		_ = b.Close()
+	for cs, b := range unused {
+		if b.locks != nil {
+			go cs.closeLockSpare(b)
+		} else {
+			_ = b.Close()
+		}
 	}
 }
 

@@ -11,8 +11,8 @@ type waitQueue struct {
 	byAddress map[string][]ClientID // waiting clients by address
 }
 
-// fromMovers stands for the address of sessions that listen. They go before all others, whose commits would end them
-// (PROTOCOL 16.20).
+// fromMovers stands for the address of sessions that take LISTEN or advisory locks to a new primary. They go before all
+// others, which wait for them (PROTOCOL 16.20).
 const fromMovers = "movers"
 
 func (l *waitQueue) empty() bool { return len(l.addresses) == 0 }

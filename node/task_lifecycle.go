@@ -134,6 +134,7 @@ func (s *localServer) stopForSwitchover(ctx context.Context, t agent.Task) (agen
 	if dog := s.n.watchdog.Load(); dog != nil && t.KillIfIdle {
 		spec.IdleSessions, spec.Continue = manySessions, dog.Continue
 	}
+	spec.HoldersLast = t.HoldersLast
 	stopped, err := s.pg.Stop(ctx, spec)
 	if err != nil {
 		return agent.Result{}, err
@@ -149,7 +150,7 @@ func (s *localServer) stopForSwitchover(ctx context.Context, t agent.Task) (agen
 	} else if end.LSN == 0 {
 		return s.inspect(ctx)
 	}
-	r := agent.Result{Known: true, Position: end, DiskTL: end.Timeline, Orderly: true}
+	r := agent.Result{Known: true, Position: end, DiskTL: end.Timeline, Orderly: stopped.HoldersLast == t.HoldersLast}
 	r.HighestTL, err = s.pg.HighestTimeline()
 	return r, err
 }

@@ -43,6 +43,8 @@ type StopSpec struct {
 
 	Consumers time.Duration // how long those of logical slots may take to confirm the last changes
 
+	HoldersLast bool // no session may get an advisory lock that another loses by this stop; see stop_locks.go
+
 	// With so many sessions, all idle, and one slot to keep, Postgres is suspended, and is killed without a shutdown
 	// once that standby has all WAL (PROTOCOL 10.1.i). Zero: never.
 	IdleSessions uint64
@@ -60,6 +62,7 @@ type Stopped struct {
 	ShutdownEnd cluster.LSN      // end of the shutdown record, when clean and on a primary
 	Timeline    cluster.Timeline // of that record
 	Sent        cluster.Position // after a kill for IdleSessions: the end of WAL, which the kept slot's standby has too
+	HoldersLast bool             // StopSpec.HoldersLast is met
 }
 
 // Stop performs a fast shutdown. If that times out, every process is killed and Clean is false.
@@ -91,7 +94,7 @@ func (p *Postgres) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
 	}
 	if spec.IdleSessions > 0 && len(keep) == 1 {
 		if end, killed := stopIfIdle(ctx, p, s, keep[0], spec); end.LSN != 0 {
-			return Stopped{Sent: end}, nil
+			return Stopped{Sent: end, HoldersLast: spec.HoldersLast}, nil // a killed backend releases nothing
 		} else if killed {
 			return p.stopByForce(ctx)
 		}
@@ -109,13 +112,16 @@ func (p *Postgres) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
 			consumers = append(consumers, p.senderPID(ctx, slot))
 		}
 	}
+	holdersLast := spec.HoldersLast && p.endCompetitors(ctx, spec.Timeout)
 	if err := s.child.Signal(syscall.SIGINT); err != nil {
 		return Stopped{}, fmt.Errorf("stop postgres: %w", err)
 	}
 	if err := p.awaitShutdown(ctx, s, keep, unawaited, consumers, spec); err != nil {
 		return p.stopByForce(ctx)
 	}
-	return p.stoppedState(true)
+	stopped, err := p.stoppedState(true)
+	stopped.HoldersLast = holdersLast
+	return stopped, err
 }
 
 func (p *Postgres) stopByForce(ctx context.Context) (Stopped, error) {

@@ -75,6 +75,9 @@ func endsSession(m message) bool {
 func (s *Session) trackMessage(m message) []byte {
 	// The responses to the gateway's own statements are not for the client.
 	if s.trackOwn(m) {
+		if s.Ended() { // only a count of its locks can do that
+			return uncountedFatal
+		}
 		return []byte{}
 	}
 	// A query that was lost with the last server runs again, in a read-only transaction that the client must not see.

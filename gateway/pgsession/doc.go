@@ -21,7 +21,7 @@
 //   - querytext.go finds the code that could store a probe; schema.go, whether the catalog is current enough to tell.
 //   - reread.go proves that an unanswered query has only read, and runs it again.
 //   - failover.go handles the loss of the server, using outcome.go (rolled back or in doubt), crash.go and script.go.
-//   - handover.go and listener.go have what only a planned change of primary keeps.
+//   - handover.go, listener.go and locks.go have what only a planned change of primary keeps.
 //   - intercept.go tells the client of a lost transaction, and restore.go recreates the session on the new server.
 //   - stale.go lets a prepared statement that no longer fits its tables fail alone.
 //   - spare.go logs in at that server before it is promoted.

@@ -48,6 +48,7 @@ const (
 	toSurvey
 	toShowLevel  // of synchronous_commit
 	toRaiseLevel // likewise
+	toCountLocks
 )
 
 // exchange is the gateway's own statements on a client's connection. The client gets none of their responses.
@@ -150,6 +151,8 @@ func (s *Session) trackOwn(m message) bool {
 			}
 		case toShowLevel, toRaiseLevel:
 			s.level.finishExchange(s.own)
+		case toCountLocks:
+			s.finishCount()
 		case toDiscard:
 		}
 		s.own = exchange{}

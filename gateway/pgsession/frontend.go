@@ -19,7 +19,7 @@ import (
 // Forward tracks a client's messages, and returns what the server is to get for them. That is valid until the next call.
 func (s *Session) Forward(b []byte) []byte {
 	// What the gateway has last found out by querying the session's state no longer holds.
-	s.uninspected, s.listener.snapshot = true, ""
+	s.uninspected, s.listener.snapshot, s.handover.locks = true, "", nil
 	// fresh means that nothing is unanswered.
 	fresh, at := s.pipe.next() == 0, 0
 	var probed []byte

@@ -13,7 +13,7 @@ import (
 // a suspected temporary table may be gone. An "inspection" replaces that guess. It is one query of the gateway on the
 // idle session, whose answer the client never sees. Settings and prepared statements from it can be made again on the
 // next server. The rest are "holds", such as cursors and advisory locks. Any hold "pins" the session: it ends with its
-// server. The exception is a switchover, which can move LISTEN (listener.go).
+// server. The exception is a switchover, which can move LISTEN and advisory locks (handover.go).
 
 // inspectionSQL lists what a session has on its server (PROTOCOL 16.19). It calls functions instead of reading their
 // views, which a backend would first have to load. Its operators are qualified, because search_path is the client's.

@@ -26,16 +26,11 @@ type listenerMove struct {
 	snapshot string   // empty: the session has sent something since, so it cannot move
 }
 
-// Listens reports whether nothing but LISTEN pins the session.
-func (s *Session) Listens() bool {
-	return len(s.holds) > 0 && s.inspectable() && !slices.ContainsFunc(s.holds, func(h hold) bool { return h.why != pinListen })
-}
+// Listens reports whether the session may listen, and holds nothing that a switchover cannot move.
+func (s *Session) Listens() bool { return s.holdsOnlyMovable(pinListen) }
 
 // MovesListener reports whether the session listens, and is to be resumed before anybody writes.
 func (s *Session) MovesListener() bool { return s.listener.snapshot != "" && s.Listens() }
-
-// ListenerMoved records that the session has been resumed. It moves again only after another inspection.
-func (s *Session) ListenerMoved() { s.listener = listenerMove{} }
 
 // CheckListener fails if the restored session listens, and may have missed a notification. areOwn reports whether the
 // server's node has committed all of these transactions itself.

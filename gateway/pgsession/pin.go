@@ -190,9 +190,7 @@ func PinLabel(why string) string {
 // pinReason returns why the session cannot move to another server, counting unanswered batches too.
 func (s *Session) pinReason() string {
 	why, weak := s.statePin(), s.weakCommits
-	// Its only holds are LISTEN channels, which a switchover can carry over. That leaves the state that its functions
-	// may have left.
-	if s.MovesListener() {
+	if s.movesHolds() { // that leaves the state that its functions may have left
 		why = s.routines.pinReason()
 	}
 	for _, bt := range s.batches {
