@@ -110,11 +110,11 @@ func onPrimary() *view.View {
 		Registered: true, Decision: "serving", Rule: "R440", Version: "0.1", Now: time.Minute,
 		Peers: []view.Peer{peerOf("pg2", pg2, standbyStatus()), peerOf("pg3", pg3, standbyStatus())},
 		Gateways: []view.Gateway{
-			{Name: "app1", Address: "10.0.0.7", Pinned: map[string]int{"listen": 2, "\x1b[2J": 1}, Ports: []view.GatewayPort{
+			{Name: "app1", Version: "0.1", Address: "10.0.0.7", Pinned: map[string]int{"listen": 2, "\x1b[2J": 1}, Ports: []view.GatewayPort{
 				{Leads: "primary", Clients: 12, Waiting: 1, Waited: 4, WaitedMS: 1500, Refused: map[string]uint64{"no primary": 2, "shut": 0}},
 				{Leads: "standby", Clients: 3},
 			}},
-			{Name: "app1", Address: "10.0.0.8", Ports: []view.GatewayPort{{Leads: "primary", Clients: 5}}},
+			{Name: "app1", Version: "0.1", Address: "10.0.0.8", Ports: []view.GatewayPort{{Leads: "primary", Clients: 5}}},
 		},
 	}
 }

@@ -3,6 +3,7 @@
 package api
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/pgquorum/pgquorum/api/status"
@@ -17,5 +18,24 @@ func TestGatewayLimits(t *testing.T) {
 	}
 	if l := redact(status.Doc{Gateways: all}).Gateways[0].Limits[0]; l.Database+l.Object != "" || l.Summary == "" {
 		t.Errorf("over HTTP: %+v", l)
+	}
+}
+
+func TestOutdatedGateways(t *testing.T) {
+	for _, c := range []struct {
+		gateway            view.Gateway
+		nodePostgres, want string
+	}{
+		{view.Gateway{Version: "0.5.1", Postgres: "18.2"}, "18.2", ""},
+		{view.Gateway{Version: "0.5.1"}, "18.2", ""},
+		{view.Gateway{Version: "0.5.1", Postgres: "18.2"}, "", ""},
+		{view.Gateway{Version: "0.5.1", Postgres: "18.1"}, "18.2", "postgres"},
+		{view.Gateway{Version: "0.5.0", Postgres: "18.1"}, "18.2", "pgquorum postgres"},
+		{view.Gateway{}, "18.2", "pgquorum"}, // as 0.4.0 reports itself
+	} {
+		all := gateways(&view.View{Version: "0.5.1", Postgres: c.nodePostgres, Gateways: []view.Gateway{c.gateway}})
+		if got := strings.Join(all[0].OtherVersions, " "); got != c.want {
+			t.Errorf("%+v beside Postgres %q differs in %q, want %q", c.gateway, c.nodePostgres, got, c.want)
+		}
 	}
 }

@@ -68,6 +68,7 @@ func gateways(v *view.View) []status.Gateway {
 			p.Leads, p.Refused = knownLabel(p.Leads, gatewayPortLabels), refused
 			to.Ports = append(to.Ports, status.GatewayPort(p))
 		}
+		to.OtherVersions = differingVersions(v, g)
 		to.Pinned, to.NoSpares = knownCounts(g.Pinned, view.PinLabels), knownCounts(g.NoSpares, noSparesLabels)
 		for _, l := range g.Limits {
 			to.Limits = append(to.Limits, gatewayLimit(l))
@@ -76,6 +77,17 @@ func gateways(v *view.View) []status.Gateway {
 		out = append(out, to)
 	}
 	return out
+}
+
+// differingVersions finds a gateway that has gone on through an update of the nodes. Its image may have no Postgres at all.
+func differingVersions(v *view.View, g view.Gateway) (programs []string) {
+	if g.Version != v.Version {
+		programs = append(programs, "pgquorum")
+	}
+	if g.Postgres != "" && v.Postgres != "" && g.Postgres != v.Postgres {
+		programs = append(programs, "postgres")
+	}
+	return programs
 }
 
 var limitTexts = map[view.LimitCause]string{

@@ -65,7 +65,7 @@ func TestProblemsOverHalfALink(t *testing.T) {
 // holds an error.
 func TestEveryTextIsRedacted(t *testing.T) {
 	harmless := strings.Fields(`ArchivedLSN At Before By Cause Caveat Checked Cluster ClusterName Code Command DiskLeft Doing Down Encrypted EncryptedSince Ended For From Held Host Incarnation Lacking LSN Last Leader Leads Mode Name Node
-		PendingRestart Phase Planned Primary Redundancy Remedy Repaired Restorable Risks Role Rule Served Set Severity Since Source State Summary To Tried Turns Update Version WayOut What Witnesses`)
+		OtherVersions PendingRestart Phase Planned Primary Redundancy Remedy Repaired Restorable Risks Role Rule Served Set Severity Since Source State Summary To Tried Turns Update Version WayOut What Witnesses`)
 	var fill func(v reflect.Value, field string)
 	fill = func(v reflect.Value, field string) {
 		switch kind := v.Kind(); {

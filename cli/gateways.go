@@ -84,6 +84,25 @@ func renderLimits(all []status.Gateway) string {
 	return strings.Join(lines, "")
 }
 
+// renderOutdatedGateways is a note and no problem, because an update leaves the gateways running on purpose.
+func renderOutdatedGateways(d status.Doc) string {
+	var names, programs []string
+	for _, g := range d.Gateways {
+		if len(g.OtherVersions) > 0 {
+			names, programs = append(names, g.Name), append(programs, g.OtherVersions...)
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	if len(names) > gatewayRows {
+		names = append(names[:gatewayRows-1], fmt.Sprintf("%d more", len(names)-gatewayRows+1))
+	}
+	slices.Sort(programs)
+	return wrap("", fmt.Sprintf("Gateways with another version of %s than %s: %s. An older one works until you restart it, by "+
+		"`docker compose up -d` or `deploy --restart-gateways`.", strings.Join(slices.Compact(programs), " or "), d.Node, strings.Join(names, ", ")))
+}
+
 func renderMissedRules(rules []string) string {
 	if len(rules) == 0 {
 		return ""

@@ -26,8 +26,10 @@ func withGateways(healthy status.Doc) map[string]status.Doc {
 		few.Gateways[i].MoreLimits, few.Gateways[i].NoSpares = i, map[string]int{"connection limit": 2}
 		few.Gateways[i].Limits = []status.GatewayLimit{{Database: "shop", Object: "dblink_exec", Summary: "interrupted transactions would get 08007"}}
 	}
+	few.Gateways[1].OtherVersions = []string{"pgquorum", "postgres"}
 	for i := range 50 {
 		many.Gateways = append(many.Gateways, gateway(fmt.Sprintf("app%02d", i), fmt.Sprintf("10.0.1.%d", i), 10, i/49*3, nil))
+		many.Gateways[i].OtherVersions = []string{"pgquorum"}
 	}
 	often := map[string]uint64{}
 	for _, why := range []string{"no primary", "unreachable", "too many", "shut", "other"} {

@@ -46,7 +46,7 @@ func renderStatus(d status.Doc, verbose bool) string {
 	if d.Phase == status.PhaseFollowing {
 		rows, notes = followerRows(d), followerNotes(d)
 	}
-	parts = append(parts, renderTable(rows, widthMax)+renderGateways(d.Gateways)+renderMissedRules(d.MissedRules))
+	parts = append(parts, renderTable(rows, widthMax)+renderGateways(d.Gateways)+renderOutdatedGateways(d)+renderMissedRules(d.MissedRules))
 	if notes != "" {
 		parts = append(parts, notes)
 	}

@@ -88,3 +88,6 @@ func CheckSingle(environ []string) ([]Warning, error) {
 	}
 	return p.warnings, nil
 }
+
+// DeclaredPostgres returns the exact version of Postgres that the image declares, as the official one does, or "".
+func DeclaredPostgres(environ []string) string { return Lookup(environ, "PG_VERSION") }

@@ -77,7 +77,7 @@ func gatewayCommand(ctx context.Context, in invocation) int {
 		cfg, _, err := config.ParseGateway(in.env, files.Read)
 		return cfg, err
 	})
-	if _, err := untilStop(ctx, signals, func(ctx context.Context) error { return runGateway(ctx, cfg, reread, log) }); err != nil {
+	if _, err := untilStop(ctx, signals, func(ctx context.Context) error { return runGateway(ctx, cfg, in.env, reread, log) }); err != nil {
 		fmt.Fprintf(in.stderr, "error: %v\n", err)
 		if errors.Is(err, errNoGateway) {
 			return exitConfig
@@ -134,13 +134,14 @@ func newGateway(o gatewayproc.ChildConfig, opt gateway.Options, log *slog.Logger
 	}
 	return gateway.New(gateway.Options{
 		NodeEvents: opt.NodeEvents, PassesEncryption: opt.PassesEncryption, Advice: opt.Advice, Listening: opt.Listening,
+		Version: version, Postgres: opt.Postgres,
 		Spares: o.Spares, Outcomes: o.Outcomes, DecodableMarkers: o.DecodableMarkers, AddressFile: o.AddressFile,
 		Name: cmp.Or(opt.Name, name), Nodes: o.Nodes, Wait: o.Wait, MaxLag: o.MaxLag, Log: log, TLSOnly: o.TLSOnly, HBA: o.HBA,
 		TLS: func(n cluster.NodeName) *tls.Config { return o.Identity().ClientTLS(n) }, Key: func() string { return o.Identity().Fingerprint },
 	}), nil
 }
 
-func runGateway(ctx context.Context, cfg config.Config, reread secrets.Source, log *slog.Logger) (err error) {
+func runGateway(ctx context.Context, cfg config.Config, env []string, reread secrets.Source, log *slog.Logger) (err error) {
 	// First, so that the kernel holds clients during the deliberately slow derivation of the key.
 	listeners, follow, err := listenForClients(ctx, cfg, log)
 	if err != nil {
@@ -154,7 +155,7 @@ func runGateway(ctx context.Context, cfg config.Config, reread secrets.Source, l
 		s := keys.Current()
 		return &gatewayproc.Identity{Identity: s.Gateway, Fingerprint: s.Gateways.Current.Fingerprint()}
 	}
-	opt := gateway.Options{Name: cfg.GatewayName, NodeEvents: make(chan struct{}, 1), Listening: follow}
+	opt := gateway.Options{Name: cfg.GatewayName, Postgres: config.DeclaredPostgres(env), NodeEvents: make(chan struct{}, 1), Listening: follow}
 	nodes := sockets.Nodes{Dir: cfg.GatewaySockets}
 	var primaryTLS sockets.PrimaryTLS
 	// Without a certificate of its own, a gateway in a server's place does about TLS what the primary does.

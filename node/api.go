@@ -11,6 +11,7 @@ import (
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
@@ -21,6 +22,7 @@ type apiNode struct{ n *node }
 func (a apiNode) View() *view.View {
 	v := a.observe()
 	v.ClusterName, v.Project = a.n.opt.Config.GivenNames()
+	v.Postgres = config.DeclaredPostgres(a.n.opt.Postgres.Env)
 	if a.n.opt.LogQueue != nil {
 		v.DroppedLogLines = a.n.opt.LogQueue.Dropped().Total
 	}

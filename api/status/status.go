@@ -203,6 +203,8 @@ type Gateway struct {
 	Address string        `json:"address,omitempty"` // The address that it connects from. Local socket only.
 	Ports   []GatewayPort `json:"ports"`
 
+	OtherVersions []string `json:"other_versions,omitempty"` // Of what it has another version than the node that answers: pgquorum, or postgres in its image.
+
 	Pinned map[string]int `json:"pinned,omitempty"` // Sessions on the primary port that a failover would end, by reason.
 
 	NoSpares map[string]int `json:"no_spares,omitempty"` // With PGQUORUM_GATEWAY_SPARES=on, sessions that cannot get a spare login on some standby, by reason.

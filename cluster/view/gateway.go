@@ -22,6 +22,9 @@ type Gateway struct {
 	HBA     bool          `json:"hba,omitempty"`  // it applies pg_hba.conf to its clients' addresses
 	Key     string        `json:"key,omitempty"`  // the fingerprint of its current key
 
+	Version  string `json:"version,omitempty"`  // of its program; 0.4.0 sends none
+	Postgres string `json:"postgres,omitempty"` // like View.Postgres, of its own image
+
 	Pinned map[string]int `json:"pinned,omitempty"` // failover-safe sessions that a failover would end, by one of PinLabels
 
 	NoSpares map[string]int `json:"no_spares,omitempty"` // sessions that lack standing spares, by one of the NoSpares constants

@@ -25,6 +25,8 @@ type View struct {
 	Version string
 	Machine string // the boot ID of its kernel, which the containers of a machine share; empty: unknown
 
+	Postgres string // the exact version that its image declares; empty: none
+
 	ClusterName string // PGQUORUM_CLUSTER, unless it is the default
 	Project     string // of Compose; empty: unknown
 
