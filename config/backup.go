@@ -21,13 +21,15 @@ const (
 // backupSecrets are the S3 credentials.
 var backupSecrets = []string{"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"}
 
+func isForReadingBackups(name string) bool {
+	return name == backupVar || name == restoreFromVar || name == backupKeyVar || slices.Contains(backupSecrets, name)
+}
+
 // ParseBackup is Parse for a command that only reads the backup repository.
 func ParseBackup(environ []string, readFile func(string) ([]byte, error)) (Config, error) {
 	p := &parser{vars: variables(), values: make(map[string]string), readFile: readFile}
 	p.cfg.resolved = make(map[string]bool)
-	p.vars = slices.DeleteFunc(p.vars, func(v variable) bool {
-		return v.name != backupVar && v.name != restoreFromVar && v.name != backupKeyVar && !slices.Contains(backupSecrets, v.name)
-	})
+	p.vars = slices.DeleteFunc(p.vars, func(v variable) bool { return !isForReadingBackups(v.name) })
 	p.readEnvironment(environ)
 	p.decodeValues()
 	p.parseBackupOff()

@@ -5,6 +5,7 @@ package config
 import (
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -27,6 +28,15 @@ var gatewayVars = []string{
 	peersVar, gatewayKeyVar, "PGQUORUM_GATEWAY_HBA", "PGQUORUM_GATEWAY_LOGICAL_MARKERS", "PGQUORUM_GATEWAY_MAX_LAG", "PGQUORUM_GATEWAY_OUTCOMES",
 	"PGQUORUM_GATEWAY_SPARES", "PGQUORUM_GATEWAY_TLS", "PGQUORUM_GATEWAY_WAIT", "PGQUORUM_RAFT_PORT", "PGQUORUM_LOG_LEVEL", "PGQUORUM_LOG_FORMAT",
 	gatewaySocketsVar, "PGQUORUM_GATEWAY_NAME",
+}
+
+// IsOnlyForNodes reports whether a variable is one of pgquorum's that nothing needs in a gateway's container: neither the gateway,
+// nor a command such as pgquorum dump.
+func IsOnlyForNodes(name string) bool {
+	plain := strings.TrimSuffix(name, fileSuffix)
+	isRead := slices.Contains(gatewayVars, name) || slices.Contains(gatewayVars, plain) || isForReadingBackups(plain)
+	isCached := plain == "PGQUORUM_CERT_NAMES" // a gateway keeps the certificate that a node has made of it
+	return isOwnVariable(name) && !isRead && !isCached
 }
 
 // ParseGateway is Parse for a gateway. Only the fields that a gateway needs are set.

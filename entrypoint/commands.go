@@ -30,6 +30,7 @@ import (
 	"github.com/pgquorum/pgquorum/node/tunnelproc"
 	"github.com/pgquorum/pgquorum/node/watchdog"
 	"github.com/pgquorum/pgquorum/setup/carry"
+	"github.com/pgquorum/pgquorum/setup/drift"
 	"github.com/pgquorum/pgquorum/setup/scaffold"
 )
 
@@ -72,7 +73,7 @@ func hiddenCommands() map[string]handler {
 		strings.Join(gatewayproc.Args, " "): nodeGatewayCommand, "watchdog": watchdogCommand, "archive": archiveCommand,
 		"wal-get": walGetCommand, "entrypoint": entrypointCommand, "docs": docsCommand, scrub.Command: scrubCommand,
 		past.Command: restoreBesideCommand, "ports": portsCommand, "carry": carryCommand, tunnelproc.Command: tunnelsCommand,
-		guardianCommand: runGuardian, nodeCommand: runNodeInPlace,
+		"drift": driftCommand, guardianCommand: runGuardian, nodeCommand: runNodeInPlace,
 	}
 }
 
@@ -263,6 +264,14 @@ func portsCommand(ctx context.Context, in invocation) int {
 
 func carryCommand(_ context.Context, in invocation) int {
 	if err := carry.Run(in.args, in.stdin, in.stdout); err != nil {
+		fmt.Fprintln(in.stderr, err)
+		return exitFailure
+	}
+	return exitOK
+}
+
+func driftCommand(_ context.Context, in invocation) int {
+	if err := drift.Run(in.args, version, in.stdin, in.stdout); err != nil {
 		fmt.Fprintln(in.stderr, err)
 		return exitFailure
 	}

@@ -25,8 +25,10 @@ func TestOperateGuide(t *testing.T) {
 	}
 
 	s.Sh("echo PGQUORUM_DRAIN=2s >>pgquorum-db/settings.env")
-	s.run(s.block("operate-rolling"))
-	for _, service := range []string{"db1", "db2", "db3", "db"} {
+	const gatewayStart, epoch = `$(docker inspect -f '{{.State.StartedAt}}' $(docker compose ps -q db))`, `$(` + inDB + `pgquorum status --json | sed -n 's/^  "epoch": \(.*\),/\1/p')`
+	s.run("start="+gatewayStart+" epoch="+epoch+"\n"+s.block("operate-rolling")+"\n"+
+		`[ "$start" != "`+gatewayStart+`" ] || echo "the same gateway, and $((`+epoch+` - epoch)) switchover"`, "the same gateway, and 1 switchover")
+	for _, service := range []string{"db1", "db2", "db3"} {
 		s.run("docker compose exec -T "+service+" printenv PGQUORUM_DRAIN", "2s")
 	}
 

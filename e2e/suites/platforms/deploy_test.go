@@ -25,6 +25,7 @@ func TestDeploy(t *testing.T) {
 	d.runEvent(event{"a machine is unreachable", 0, d.unreachable})
 	d.runEvent(event{"a new build of the image", 1, d.update})
 	d.runEvent(event{"a broken image", 0, d.brokenImage})
+	d.runEvent(event{"the gateways are updated", 0, d.restartGateways})
 	d.stopAndVerify()
 	d.leave()
 }
@@ -219,8 +220,16 @@ func (d *deployment) unreachable(_ *site, primary string) {
 }
 
 func (d *deployment) update(_ *site, primary string) {
+	defer d.unchanged(gatewayStart, harness.HostNames...)()
 	d.rebuild("RUN echo new >/build")
-	d.expect(d.sh.Run("update-deploy"), `(?s)(: started.*){2}`+primary+`: started pgquorum \S+, `)
+	d.sh.RunScript("keep the image", "docker tag pgquorum:18 pgquorum:working")
+	d.expect(d.sh.Run("update-deploy"), `(?s)(: started.*){2}`+primary+`: started pgquorum \S+, `, `(?s)(: db keeps its clients.*){3}`)
+	d.expect(d.onEach("docker exec $(docker ps -qf name=-pg-) cat /build"), `^(new\n){3}$`)
+}
+
+func (d *deployment) restartGateways(*site, string) {
+	defer d.unchanged(nodeStart, harness.HostNames...)()
+	d.sh.RunScript("restart the gateways", "docker tag pgquorum:working pgquorum:18; ./deploy --restart-gateways")
 	d.expect(d.onEach("for c in $(docker ps -q); do docker exec $c cat /build; done"), `^(new\n){6}$`)
 }
 

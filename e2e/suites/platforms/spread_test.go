@@ -6,6 +6,7 @@ package platforms
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -25,8 +26,10 @@ func TestSpread(t *testing.T) {
 	p.startApplication(second, third)
 	p.cutPowerInTurn()
 	p.checkGuard(second)
-	p.updateByPull()
+	image := p.startRegistry()
+	p.updateNodes(image)
 	p.replaceLostMachine()
+	p.replacePrimaryMachine(image)
 	p.leave(first, first)
 }
 
@@ -76,35 +79,107 @@ func (p *project) checkGuard(machine string) {
 	p.run(machine, "if timeout 60 docker compose -f compose.yml run --rm -T --no-deps db; then exit 1; fi", "THIS DATABASE IS IN A PGQUORUM CLUSTER")
 }
 
-// updateByPull publishes two new images. The compose file names one by its tag, and then the other by its digest.
-func (p *project) updateByPull() {
+// startRegistry returns a name under which all machines can pull the database's image.
+func (p *project) startRegistry() (image string) {
 	p.t.Helper()
 	local := fmt.Sprint("127.0.0.1:", harness.Reserve(p.t).Port)
 	harness.StartRegistry(p.t, local, p.t.TempDir())
 	registry, err := p.lab.Forward(p.ctx, local)
 	p.must(err)
-	image := registry + "/library/postgres:18"
-	for _, update := range []struct{ name, reference, says string }{
-		{"tag", image, `db2: pulled .*\ndb3: pulled `},
-		{"digest", image + "@$(docker image inspect -f '{{index .RepoDigests 0}}' " + image + " | cut -d@ -f2)", `db2: pulling .*\ndb3: pulling `},
-	} {
-		p.sh(first, fmt.Sprintf(`printf 'FROM postgres:18\nRUN echo %s >/build' | docker build -q -t %s -; docker push -q %[2]s
-			sed -i "s|image: .*postgres:18.*|image: %s|" compose.yml`, update.name, image, update.reference))
-		primary := p.primary(first)
-		p.during("update by "+update.name, p.machinesWithUsers(), func() {
-			p.run(first, p.block("spread-update"), update.says, `(?s)(: started.*){2}`+primary+": started")
-		})
-		for _, machine := range p.machinesWithUsers() {
-			p.run(machine, "for service in db db-node; do docker compose exec -T $service cat /build; done", `^(`+update.name+`\n){2}$`)
+	return registry + "/library/postgres:18"
+}
+
+// publish pushes an image whose file /build has a word, and names it in the compose file.
+func (p *project) publish(image, word, reference string) {
+	p.t.Helper()
+	p.sh(first, fmt.Sprintf(`printf 'FROM postgres:18\nRUN echo %s >/build' | docker build -q -t %s -; docker push -q %[2]s
+		sed -i "s|image: .*postgres:18.*|image: %s|" compose.yml`, word, image, reference))
+}
+
+// keepsRunning returns a check that these services have not restarted on these machines.
+func (p *project) keepsRunning(services string, machines ...string) (check func()) {
+	before := map[string]string{}
+	for _, machine := range machines {
+		before[machine] = p.containers(machine, services)
+	}
+	return func() {
+		p.t.Helper()
+		for _, machine := range machines {
+			if now := p.containers(machine, services); now != before[machine] {
+				p.t.Errorf("on %s, the containers were\n%sand are\n%s", machine, before[machine], now)
+			}
 		}
 	}
 }
 
+// movesPrimary returns a check of how often the primary has changed.
+func (p *project) movesPrimary(times int) (check func()) {
+	epoch := func() int {
+		n, err := strconv.Atoi(strings.TrimSpace(p.sh(first, nodeCommand+`status --json | sed -n 's/^  "epoch": \(.*\),/\1/p'`)))
+		p.must(err)
+		return n
+	}
+	before := epoch()
+	return func() {
+		p.t.Helper()
+		if changes := epoch() - before; changes != times {
+			p.t.Errorf("the primary has changed %d times, want %d", changes, times)
+		}
+	}
+}
+
+// updateNodes brings a variable, an image and a pgquorum, for none of which a gateway restarts.
+func (p *project) updateNodes(image string) {
+	p.t.Helper()
+	p.publish(image, "tag", image)
+	p.sh(first, `echo PGQUORUM_DRAIN=2s >>pgquorum-db/settings.env; docker build -q -t pgquorum:18 - <<'END'
+FROM pgquorum:18
+RUN sed -i 's/-dev+[0-9a-f]\{7\}/-dev+0000000/' /usr/local/bin/pgquorum && printf newer >>/usr/local/bin/pgquorum
+END`)
+	primary := p.primary(first)
+	checkGateways, checkPrimary := p.keepsRunning("db", first, second, third), p.movesPrimary(1)
+	p.during("update the nodes", p.machinesWithUsers(), func() {
+		p.run(first, p.block("spread-update"), `db2: pulled .*\ndb3: pulled `, `(?s)(: started.*){2}`+primary+": started", `(?s)(: db keeps its clients.*){3}`)
+	})
+	checkGateways()
+	checkPrimary()
+	for _, machine := range p.machinesWithUsers() {
+		p.run(machine, "docker compose exec -T db-node sh -c 'cat /build; printenv PGQUORUM_DRAIN; tail -c 5 /usr/local/bin/pgquorum'", `^tag\n2s\nnewer$`)
+	}
+	if strings.Contains(p.sh(first, nodeCommand+"version"), "-dev") { // a release has no hash to change
+		p.run(first, "docker compose exec -T db pgquorum status", `Gateways with another version of pgquorum`)
+	}
+	p.during("a gateway starts with its old program", []string{second}, func() { p.sh(second, "docker restart $(docker compose ps -q db)") })
+}
+
+// replaceLostMachine restarts nothing on the others.
 func (p *project) replaceLostMachine() {
 	p.t.Helper()
 	p.removeUser(third)
 	p.must(p.lab.PowerCut(p.ctx, third))
+	p.awaitUsers(first, second)
+	defer p.keepsRunning("db db-node", first, second)()
 	p.during("replace a lost machine", p.machinesWithUsers(), func() { p.run(first, p.block("spread-replace"), "db3: checking 10.0.0.4", "db3: started") })
 	p.startApplication(fourth)
 	p.checkRows(fourth)
+	// No file of the others' containers has this address.
+	p.during("the new machine takes over", p.machinesWithUsers(), func() { p.run(first, nodeCommand+"switchover db3") })
+}
+
+// replacePrimaryMachine also restarts the other nodes, for an image that is named by its digest, and the gateways.
+func (p *project) replacePrimaryMachine(image string) {
+	p.t.Helper()
+	p.must(p.lab.Replace(third, p.lab.Address(third)))
+	p.must(p.lab.Boot(p.ctx, third))
+	p.publish(image, "digest", image+"@$(docker image inspect -f '{{index .RepoDigests 0}}' "+image+" | cut -d@ -f2)")
+	p.removeUser(fourth)
+	defer p.movesPrimary(1)()
+	p.during("replace the primary's machine", p.machinesWithUsers(), func() {
+		p.run(first, initHosts("10.0.0.1,10.0.0.2,10.0.0.3")+p.block("spread-gateways"),
+			`db2: pulling .*\ndb3: pulling `, "moved the primary from db3 to db1", "db3: stopped the node on 10.0.0.4")
+	})
+	for _, machine := range []string{first, second, third} {
+		p.run(machine, "for service in db db-node; do docker compose exec -T $service cat /build; done", `^(digest\n){2}$`)
+	}
+	p.run(second, "ls pgquorum-db/pgquorum-* | wc -l; "+nodeCommand+"status | grep -c 'another version' || true", `^1\n0\n$`)
 }

@@ -17,7 +17,18 @@ remote() {
 }
 
 # on NODE FUNCTION ARGUMENT... runs a function of this script there.
-on() { { print_layout; cat "$script"; } | remote "$1" "sh -s -- --on $(quoted "$limit" "$@")"; }
+on() {
+	{ print_layout; print_variables heirs restart_gateways; cat "$script"; } | remote "$1" "sh -s -- --on $(quoted "$limit" "$@")"
+}
+
+# print_variables NAME... prints assignments for the script on a machine.
+print_variables() {
+	for name; do
+		eval "value=\$$name"
+		# shellcheck disable=SC2154 # set by eval
+		printf '%s=%s\n' "$name" "$(quoted "$value")"
+	done
+}
 
 fact() { sed -n "s/^$2 //p" "$work/$1.facts"; }
 endpoint() { echo "$(address "$1" | sed 's/.*:.*/[&]/'):$2"; }
@@ -110,6 +121,19 @@ together() {
 	[ -z "$failed" ] || exit 1
 }
 
+# choose_heirs keeps the primary from a machine that this run adds, which has a cold cache and has proved nothing yet.
+choose_heirs() {
+	settled='' has_newcomer=''
+	for each in $nodes; do
+		if is_newcomer "$each"; then
+			has_newcomer=yes
+		elif [ -n "$(fact "$each" postgres)" ]; then # a witness has none
+			settled="$settled $each"
+		fi
+	done
+	heirs=${has_newcomer:+$settled}
+}
+
 # update_in_turn takes the primary last, so that it changes once. This machine comes just before, because its files have no way back.
 update_in_turn() {
 	last=''
@@ -139,11 +163,12 @@ finish() {
 }
 
 read_arguments() {
-	limit=300 command=deploy
+	limit=300 command=deploy restart_gateways=''
 	while [ $# -gt 0 ]; do
 		case $1 in
 			--timeout=*) limit=${1#*=} ;;
 			--timeout) limit=${2:-} && shift ;;
+			--restart-gateways) restart_gateways=yes ;;
 			--help | -h) echo "$usage" && exit ;;
 			*) command=$1 ;;
 		esac
@@ -164,7 +189,7 @@ main() {
 	fi
 	read_arguments "$@"
 	CDPATH='' cd "$(dirname "$0")"
-	script=$PWD/${0##*/} lacking='' leftover=''
+	script=$PWD/${0##*/} lacking='' leftover='' heirs=''
 	work=$(mktemp -d /tmp/deploy.XXXXXX) # the TMPDIR of macOS is too long for a socket
 	outcome="deploy stopped before it changed any node."
 	trap finish EXIT

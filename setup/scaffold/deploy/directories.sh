@@ -1,7 +1,8 @@
 # ---- The layout of `pgquorum init --hosts`. Each directory beside this script goes to the home directory of its machine, and has the
 # node pg and the gateway db. See docs/guides/install.md.
 
-usage='usage: ./deploy [--timeout SECONDS]   how long to wait for each node (default 300)'
+usage='usage: ./deploy [--timeout SECONDS] [--restart-gateways]
+SECONDS is how long to wait for each node (default 300). --restart-gateways also updates the gateways that could go on as they are.'
 images=pgquorum-deploy
 
 # -- On a machine.
@@ -25,6 +26,13 @@ run_program() {
 	shift
 	# shellcheck disable=SC2086 # a list
 	docker run $options --entrypoint pgquorum "$@"
+}
+
+# run_drift IMAGE OPTION... fails with an image whose pgquorum lacks the command, and Compose alone then decides about restarts.
+run_drift() {
+	image=$1
+	shift
+	run_program "--rm -i --network none" "$image" drift "$@"
 }
 
 # check_files refuses to lose a secret, an edit or the volumes, and prints facts about the machine.
@@ -63,8 +71,13 @@ keep_present_config() { :; }
 start_node() { compose up -d --no-deps pg; }
 start_gateway() { compose up -d; }
 
+# shellcheck disable=SC2046 # a list, which has at least the node
+start_beside_gateway() { compose up -d --no-deps $(compose config --services | grep -vx db); }
+
+# go_back SERVICE leaves the gateway alone if the node has failed before its turn.
 go_back() {
-	switch_files "$state/good" && name_image "$images:good" && rm -r "$state/trial" && compose up -d
+	switch_files "$state/good" && name_image "$images:good" && rm -r "$state/trial" || return
+	if [ "$1" = "$db" ]; then start_gateway; else start_beside_gateway; fi
 }
 
 print_addresses() {
@@ -101,6 +114,8 @@ print_layout() { :; }
 # address NODE is the name itself for a node that DNS resolves.
 address() { sed -n "s/^x-addresses:.*[[\"' ,]$1[:=]\([0-9a-fA-F.:]*\).*/\1/p" "$1/docker-compose.yml" | grep . || echo "$1"; }
 
+is_newcomer() { [ "$(fact "$1" state)" = absent ]; }
+
 send_files_of_node() { send_files "$node" ".deploy-$node"; }
 
 # print_firewall_rules PORTS
@@ -122,6 +137,7 @@ deploy() {
 	check_machines
 	deliver_images
 	check_ports
+	choose_heirs
 	begin_changes
 	# shellcheck disable=SC2046 # a list
 	together apply $(nodes_that_are absent down) # they may need each other

@@ -5,6 +5,10 @@
 #   project  the name of the Compose project
 #   pg, db   the services of the node and of the gateway
 #   state    the script's own directory. It has copies of the files: new has just arrived, trial is being tried, good has worked.
+#
+# The function on sends these:
+#   heirs             the nodes to which the primary may hand over. Empty: it chooses by itself.
+#   restart_gateways  not empty: no gateway may stay outdated
 
 # containers SERVICE [OPTION...] goes by labels, because the files may already describe other containers than those that run.
 containers() {
@@ -249,12 +253,65 @@ roll_back() {
 	fail "runs as before, and the cluster is redundant"
 }
 
-# apply IMAGE starts the node and then the gateway, so that a bad image never reaches the gateway's clients.
+# find_drift SERVICE IMAGE OPTION... fails unless the running container can go on. It prints in what that differs from its files.
+# pgquorum writes the project without the harmless differences, and Compose's own hash then shows whether there are others.
+find_drift() (
+	container=$(running "$1") service=$1 image=$2
+	shift 2
+	[ -n "$container" ] || exit 1
+	undone=$({ compose config --format json "$service"; docker inspect "$container" "$image"; } | run_drift "$image" -service "$service" "$@") || exit
+	hash=$(printf '%s\n' "$undone" | docker compose --env-file /dev/null --profile '*' -f - config --hash "$service") || exit
+	[ "${hash#* }" = "$(docker inspect -f '{{index .Config.Labels "com.docker.compose.config-hash"}}' "$container")" ] || exit
+	printf '%s\n' "$undone" | sed -n '1s/^# *//p'
+) 2>/dev/null
+
+client_version() { docker exec "$(running "$1")" pg_dump --version; }
+
+# find_gateway_drift IMAGE follows the node's start, which then has that image.
+find_gateway_drift() {
+	find_drift "$db" "$1" -gateway -release "$(ask "$db" version)" -old-client "$(client_version "$db")" -new-client "$(client_version "$pg")"
+} 2>/dev/null
+
+# hand_over NODE moves the primary from that node to one of $heirs. If all refuse, the node chooses as it stops.
+hand_over() {
+	for heir in $heirs; do
+		status_has primary "$1" || return 0
+		if [ "$heir" != "$1" ] && ask "$pg" switchover "$heir" >/dev/null 2>&1; then echo "moved the primary from $1 to $heir"; fi
+	done
+}
+
+is_paused() { ask "$pg" status --json | grep -q '^  "paused": true'; }
+
+# renew_node IMAGE is start_node for one that is at work.
+renew_node() {
+	if drift=$(find_drift "$pg" "$1"); then
+		[ -z "$drift" ] || return 0
+	elif ! is_paused; then
+		hand_over "$node"
+	fi
+	quietly start_node
+}
+
+# renew_gateway IMAGE spares the clients a restart, unless the gateway needs it or fails without it.
+renew_gateway() {
+	if [ -n "$restart_gateways" ] || ! drift=$(find_gateway_drift "$1") || [ -z "$drift" ] || ! await_gateway; then
+		quietly start_gateway && await_gateway
+		return
+	fi
+	case $drift in *image* | *program*) echo "$db keeps its clients, and so its old version. --restart-gateways updates it." ;; esac
+	quietly start_beside_gateway
+}
+
+# apply IMAGE [at-work] starts the node and then the gateway, so that a bad image never reaches the gateway's clients.
 apply() {
 	before=$(running "$pg"; running "$db")
 	if [ -d "$state/trial" ]; then before=unfinished; fi
 	begin_trial "$1"
-	quietly start_node || roll_back "$pg"
+	if [ "${2:-}" = at-work ]; then
+		renew_node "$1" || roll_back "$pg"
+	else
+		quietly start_node || roll_back "$pg"
+	fi
 	if await_node; then is_back=yes; else is_back=''; fi
 	if rejects_files && others_are_at_work; then roll_back "$pg"; fi
 	if [ -z "$is_back" ]; then
@@ -263,7 +320,7 @@ apply() {
 		fail "is back, but the cluster is not redundant. See pgquorum status, and deploy again."
 	fi
 	if has_gateway; then
-		{ quietly start_gateway && await_gateway; } || roll_back "$db"
+		renew_gateway "$1" || roll_back "$db"
 	fi
 	end_trial "$1"
 	if [ "$before" = "$(running "$pg"; running "$db")" ]; then
@@ -279,7 +336,7 @@ apply() {
 update() {
 	await_redundancy || fail "was left as it is, because the cluster is not redundant. If a node needs the change to recover," \
 		"run 'docker compose stop $pg' on its machine, and deploy again: stopped nodes come first."
-	apply "$1"
+	apply "$1" at-work
 }
 
 # to_the_end STEP... runs a step even if the connection ends, so that no node stays on a bad image.

@@ -1,8 +1,8 @@
 # ---- The same layout, on the machine where you run deploy.
 
-usage='usage: deploy [--timeout SECONDS]         install or update the database on all machines
-       deploy leave [--timeout SECONDS]   go back to a single server, on the first machine
-SECONDS is how long to wait for each node (default 300).'
+usage='usage: deploy [--timeout SECONDS] [--restart-gateways]   install or update the database on all machines
+       deploy leave [--timeout SECONDS]                  go back to a single server, on the first machine
+SECONDS is how long to wait for each node (default 300). --restart-gateways also updates the gateways that could go on as they are.'
 
 is_command() { is_among "$1" deploy leave; }
 
@@ -49,13 +49,7 @@ find_this_machine() {
 }
 
 # print_layout gives the script on a machine the variables that read_layout has set.
-print_layout() {
-	for name in manifest root place own project images here marker; do
-		eval "value=\$$name"
-		# shellcheck disable=SC2154 # set by eval
-		printf '%s=%s\n' "$name" "$(quoted "$value")"
-	done
-}
+print_layout() { print_variables manifest root place own project images here marker; }
 
 # -- The files.
 
@@ -169,10 +163,12 @@ check_access_rules() {
 		"Start a majority of the old machines' nodes, or recover as in docs/guides/disaster-recovery.md, and deploy again."
 }
 
-# new_machines prints the addresses that --hosts has, and the last deploy had not.
+# is_newcomer NODE: --hosts has its address, and the last deploy had not.
+is_newcomer() { ! grep -qsF " $(address "$1") " "$own/deployed"; }
+
 new_machines() {
 	for each in $nodes; do
-		grep -qsF " $(address "$each") " "$own/deployed" || address "$each"
+		if is_newcomer "$each"; then address "$each"; fi
 	done
 }
 
@@ -247,7 +243,7 @@ find_predecessors() {
 
 predecessor() { sed -n "s/^$1 //p" "$work/predecessors"; }
 
-# start_missing_nodes starts them together, because they may need each other. But it replaces running machines one at a time.
+# start_missing_nodes starts them together, because they may need each other.
 start_missing_nodes() {
 	missing='' stopped=''
 	for node in $(nodes_that_are absent down alone); do
@@ -260,6 +256,17 @@ start_missing_nodes() {
 	on "$member" to_the_end admit
 	# shellcheck disable=SC2086 # a list
 	together apply $missing
+}
+
+# leaving_primary prints the primary's name if that is on a former machine.
+leaving_primary() {
+	while read -r name _; do
+		if on "$member" status_has primary "$name"; then echo "$name"; fi
+	done <"$work/predecessors"
+}
+
+# retire_predecessors replaces the running machines one at a time, and then removes those without a successor.
+retire_predecessors() {
 	for node in $nodes; do
 		at=$(predecessor "$node")
 		[ -n "$at" ] || continue
@@ -267,9 +274,6 @@ start_missing_nodes() {
 		on_former "$at" "$node" to_the_end retire "$at"
 		step "$node" apply
 	done
-}
-
-remove_surplus_nodes() {
 	on "$member" to_the_end dismiss
 	while read -r name at; do
 		# shellcheck disable=SC2086 # a list
@@ -298,6 +302,7 @@ check_all() {
 
 deploy() {
 	check_all
+	choose_heirs
 	begin_changes
 	if [ "$(fact "$first" state)" = alone ]; then
 		open_first_machine
@@ -306,8 +311,15 @@ deploy() {
 		member=$({ nodes_that_are up; nodes_with installed; } | head -n 1) # the node that takes the commands
 	fi
 	start_missing_nodes
-	remove_surplus_nodes
-	update_in_turn
+	leaving=$(leaving_primary)
+	if [ -n "$leaving" ]; then # its heir restarts first, or the primary would move twice
+		update_in_turn
+		on "$member" to_the_end hand_over "$leaving"
+		retire_predecessors
+	else
+		retire_predecessors
+		update_in_turn
+	fi
 	for node in $nodes; do on "$node" note_deployed; done
 	echo
 	echo "The database runs on all machines. To start the application on another, put its files there, and run 'docker compose up -d'."

@@ -54,7 +54,21 @@ without_kept_files() {
 dropped_files() {
 	[ "$node" != "$here" ] || return 0
 	obsolete_files "$state/new" | while IFS= read -r file; do
-		case $file in "$place/$own"/*) printf '%s\n' "$file" ;; esac
+		case $file in
+			"$place/$own"/pgquorum-????????) ;; # see remove_old_programs
+			"$place/$own"/*) printf '%s\n' "$file" ;;
+		esac
+	done
+}
+
+# remove_old_programs leaves those that a container mounts: a gateway may keep its own, and needs the file again after a reboot.
+# Where deploy runs, init sees to this.
+remove_old_programs() {
+	[ "$node" != "$here" ] || return 0
+	# shellcheck disable=SC2046 # a list
+	mounted=$(docker inspect -f '{{range .Mounts}}{{println .Source}}{{end}}' $(containers "$pg" -a; containers "$db" -a))
+	for program in "$dir/$place/$own"/pgquorum-????????; do
+		case $mounted$(entry program) in *"/${program##*/}"*) ;; *) rm -f "$program" ;; esac
 	done
 }
 
@@ -117,6 +131,7 @@ put_back_files() {
 keep_present_config() {
 	compose config "$db" "$pg" | sed "s|^    image: .*|    image: $images:good|" >"$state/good.yml"
 	rm -rf "$state/undo"
+	remove_old_programs
 }
 
 # go_back SERVICE starts it from the files that deploy has found. But those have the change already where deploy runs, and wherever

@@ -80,6 +80,12 @@ run_program() {
 	docker run $options -v "$state/new/$place/$(entry program):/usr/local/bin/pgquorum:ro" --no-healthcheck --entrypoint /usr/local/bin/pgquorum "$@"
 }
 
+# run_drift IMAGE OPTION...
+run_drift() {
+	shift
+	"$state/new/$place/$(entry program)" drift -spread "$@"
+}
+
 # node_network PORT... publishes ports as the node will. That fails on a machine that lacks its address.
 node_network() {
 	for port; do printf -- '-p %s:%s ' "$(endpoint "$node" "$port")" "$port"; done
@@ -247,6 +253,7 @@ runs_single_server() {
 }
 
 start_gateway() { bring_up "$db"; }
+start_beside_gateway() { :; } # the other services are the user's to start
 
 # start IMAGE waits for nothing, because the node may need others that have yet to start.
 start() {
