@@ -97,6 +97,7 @@
 //	switchover.go          switchover on request                        handover
 //	failover.go            failover on request                          handover
 //	stop.go, stopguard.go  planned stop                                 stopState, stopGuardState
+//	stop_pair.go           its waits in a pair of data nodes            pairStop
 //	restart.go             rolling restart                              restartJob
 //	schedule.go            scheduled switchover                         scheduleJob
 //	reinit.go              a new clone on request                       incompatibility

@@ -32,6 +32,7 @@ type leaderState struct {
 	stuckAt time.Duration // the primary is unable to serve
 	blockAt time.Duration // a pending change of durability blocks commits
 	shortAt time.Duration // commits have too few standbys
+	aloneAt time.Duration // the standby of a pair stops, and the others do not
 
 	progress walProgresses // of each standby, which shows whether commits stall
 
@@ -331,6 +332,8 @@ func (m *Machine) timeConditions(v *cluster.LeaderView) {
 	v.StuckFor = m.watched(m.now - stuckFor) // this one can replace a primary, so the leader's own stalls do not count
 	v.BlockedFor = m.timeCondition(&l.blockAt, v.Blocked())
 	v.ShortFor = m.timeCondition(&l.shortAt, v.LacksSyncStandbys())
+	aloneFor := m.timeCondition(&l.aloneAt, v.StandbyStoppingAlone() != 0)
+	v.StopsAloneFor = m.watched(m.now - aloneFor) // during a stall, the news that others stop too may lie unread
 }
 
 // trackReplayProgress records when a new primary last came closer to serving. One that does not serve in time is

@@ -8,7 +8,8 @@ package agent
 //  1. With PGQUORUM_STOP_GUARD, the node waits until the others are healthy (stopguard.go).
 //  2. It tells its peers that it is leaving, and passes the raft leadership on. A primary begins a switchover.
 //  3. It stays for as long as others need it: a former primary until the election has ended, and a standby for a
-//     moment, because the primary may be stopping too.
+//     moment, because the primary may be stopping too. In a pair, either stays until commits need it no more
+//     (stop_pair.go).
 //  4. It shuts Postgres down, and PID 1 exits. If the primary is still stopping, PID 1 first outlasts that.
 //
 // After PGQUORUM_STOP_TIMEOUT or a second signal the stop is late, and goes straight to the last step.
@@ -23,6 +24,7 @@ import (
 // stopState is the planned stop of this node. It cannot be cancelled.
 type stopState struct {
 	guard  stopGuardState // the wait for the other nodes, before the stop begins
+	pair   pairStop       // the waits in a pair of data nodes, after it has begun
 	begun  bool           // the peers have been told
 	at     time.Duration  // from when PGQUORUM_STOP_TIMEOUT counts: the beginning, unless extendStop has moved it
 	forced bool           // a second signal has come
@@ -93,12 +95,22 @@ func (m *Machine) beginStop() {
 	if i := slices.IndexFunc(m.peers, m.isRemainingVoter); i >= 0 && m.isRaftLeader() {
 		m.emit(Transfer{To: m.peers[i].inc})
 	}
+	m.switchOverForStop()
+}
+
+// switchOverForStop begins the switchover of a primary that stops, unless it has no target, or waits for one.
+func (m *Machine) switchOverForStop() {
 	isServing := m.isPrimary() && m.node.serving
 	maySwitchOver := !m.handover.active() && !m.stop.forced && !m.st.Paused
 	if !isServing || !maySwitchOver {
+		m.stop.pair.awaitsSuccessor = false
 		return
 	}
-	if target, _ := m.chooseTarget(""); target != 0 {
+	target, _ := m.chooseTarget("")
+	if m.stop.pair.putsSwitchoverOff(&m.core, target, m.stop.at) {
+		return
+	}
+	if target != 0 {
 		m.handover.begin(m, handoverOrder{kind: handoverForStop, target: target})
 	}
 }
@@ -108,6 +120,9 @@ func (m *Machine) beginStop() {
 func (m *Machine) stopStep() (exclusive bool) {
 	if m.stop.exited {
 		return true
+	}
+	if m.stop.pair.awaitsSuccessor {
+		m.switchOverForStop()
 	}
 	// The phases of a switchover end by themselves when they do not advance. Only its checkpoint extends the stop by
 	// its reports of progress instead.
@@ -126,6 +141,7 @@ func (m *Machine) stopStep() (exclusive bool) {
 	if !late && m.staysForOthers() {
 		return false
 	}
+	m.stop.pair.isOver = true
 	switch {
 	case m.tasks.foreground != nil && !late: // that task may end first
 	case m.postgresMayRun():
@@ -157,7 +173,8 @@ func (m *Machine) hastenShutdown(late bool) {
 // staysForOthers reports whether clients or other nodes would lose something if this node stopped now.
 func (m *Machine) staysForOthers() bool {
 	h := &m.handover
-	if h.active() {
+	pair := &m.stop.pair
+	if h.active() || pair.awaitsSuccessor || pair.awaitsDrop(&m.core, m.leaderView()) {
 		return true
 	}
 	// killed is set once this node's Postgres was killed, or stopped by a handover.

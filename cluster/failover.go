@@ -51,8 +51,9 @@ type LeaderView struct {
 	// only mean that the leader has not read its messages yet (PROTOCOL 5.10).
 	Doubt time.Duration
 
-	BlockedFor time.Duration // how long Blocked has been true
-	RestartAge time.Duration // since the last step of a rolling restart
+	BlockedFor    time.Duration // how long Blocked has been true
+	StopsAloneFor time.Duration // how long there has been a StandbyStoppingAlone
+	RestartAge    time.Duration // since the last step of a rolling restart
 
 	// While an election is open:
 	Reports      []TimedReport // sorted by incarnation

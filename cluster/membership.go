@@ -168,6 +168,13 @@ func membershipSteps() []Rule[LeaderView, LeaderOutcome] {
 			},
 		},
 		{
+			"M335", "3.4.a", "the standby of a pair stops alone, and PGQUORUM_DEGRADE allows one copy: it leaves the durability set",
+			(*LeaderView).mayDropStoppingStandby,
+			func(v *LeaderView) LeaderOutcome {
+				return v.proposeDurability("M335", v.State.D.Without(v.StandbyStoppingAlone()))
+			},
+		},
+		{
 			"M340", "3.9", "every voter was restarted with the other PGQUORUM_DURABILITY, and the standbys stream: change the mode",
 			(*LeaderView).mayChangeMode, (*LeaderView).changeMode,
 		},
@@ -280,13 +287,14 @@ func (v *LeaderView) caughtUpMembers(voter bool) (all []Incarnation) {
 	return all
 }
 
-// mayAdvance reports whether a member is heard, and is meant to gain a standing. A read replica is not.
+// mayAdvance reports whether a member is heard, and is meant to gain a standing. A read replica is not, nor is a
+// node that stops.
 func (v *LeaderView) mayAdvance(m *Member) bool {
 	if m.Learner || m.Quarantined || v.State.Dismissed(m.Name) {
 		return false
 	}
 	p := v.peer(m.Inc)
-	return p != nil && p.isHeard()
+	return p != nil && p.isHeard() && !p.Status.Leaving
 }
 
 // readyToVote reports whether a learner that is heard may become a voter. A witness has nothing to stream.

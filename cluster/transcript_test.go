@@ -323,6 +323,8 @@ func (l *transcript) leader(d *datadriven.TestData) string {
 			l.v.Degrade = l.dur(a)
 		case "short":
 			l.v.ShortFor = l.dur(a)
+		case "stops_alone":
+			l.v.StopsAloneFor = l.dur(a)
 		case "enough":
 			l.v.EnoughFor = l.dur(a)
 		case "restart_age":

@@ -43,6 +43,10 @@ func (l *transcript) peer(d *datadriven.TestData) string {
 			if boolValue(a) {
 				st.GrantAgeMS = l.dur(a).Milliseconds()
 			}
+		case "guarded":
+			st.Guarded = true
+		case "checkpoint":
+			st.Checkpoint = true
 		case "no_grant_yet":
 			st.NoGrantYet = true
 		case "epoch":

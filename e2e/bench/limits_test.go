@@ -20,6 +20,7 @@ var limits = []struct {
 	most        map[string]time.Duration
 }{
 	{"membership", "TestMembers", map[string]time.Duration{"third-node-lost": time.Second, "primary-lost": 45 * time.Second}},
+	{"membership", "TestPairStops", map[string]time.Duration{"standby-stopped": time.Second, "primary-stopped": 3 * time.Second}},
 	{"membership", "TestReadReplica", map[string]time.Duration{"third-node-lost": time.Second}},
 	{"storage", "TestStuck", map[string]time.Duration{"failover": 30 * time.Second}},
 	{"storage", "TestStuckDisks", map[string]time.Duration{"failover": 30 * time.Second}},

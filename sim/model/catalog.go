@@ -80,6 +80,11 @@ func withSpares(w *World) { w.Name, w.Spares, w.Crashes = "spares", true, 0 }
 
 func withReboots(w *World) { w.Name, w.Reboots, w.Crashes, w.Epochs = "reboots", true, 2, 2 }
 
+func withStops(w *World) {
+	w.Name, w.Set, w.Witness, w.Stops = "planned stops", 3, 4, true
+	w.Epochs, w.Lag, w.Crashes, w.Changes = 2, 3, 2, 2
+}
+
 func withRollback(w *World) { w.Name, w.Rollbacks, w.Crashes, w.Epochs = "volume set back", 1, 2, 2 }
 
 // Mutants are those that must yield a counterexample.
@@ -134,6 +139,8 @@ func Mutants() []Row {
 		{SpareUsedAtPromotion, "spare used before admission", "5.7.e, 16.28", world(withSpares), i5},
 		{SpareUsedUnconfirmed, "spare used on an earlier report", "16.4, 16.28", world(withSpares), violationSet(brokenGate)},
 		{RestartAfterPowerCut, "restart in place after a power cut", "5.8", world(withReboots), i1},
+		{UnlistedWithoutRaft, "stopping standby unlisted without raft", "3.4.a", world(withStops), i1},
+		{DroppedWhilePrimaryStops, "standby dropped while the primary stops too", "3.4.a", world(withStops), violationSet(brokenPair)},
 	}
 }
 
@@ -169,6 +176,7 @@ func Worlds() []World {
 		{Name: "third node replaced", Nodes: 3, Set: 3, Epochs: 2, Lag: 3, Crashes: 0, Writes: 1, Wipes: 1, Conf: 1, Suspend: true},
 		{Name: "volume set back", Nodes: 3, Set: 7, Epochs: 2, Lag: 3, Crashes: 2, Writes: 1, Rollbacks: 1},
 		{Name: "reboots", Nodes: 3, Set: 7, Epochs: 2, Lag: 4, Crashes: 2, Writes: 2, Reboots: true},
+		world(withStops),
 		{Name: "five", Nodes: 5, Set: 31, Epochs: 2, Lag: 3, Crashes: 0, Writes: 1},
 		{Name: "five, set of three", Nodes: 5, Set: 7, Epochs: 2, Lag: 2, Crashes: 0, Writes: 1},
 	}

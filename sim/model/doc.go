@@ -24,7 +24,7 @@
 // a violation.
 //
 // Start with state.go, a cluster at one moment. step.go has the actions, with lease.go, postgres.go, election.go,
-// reboot.go, spare.go and membership.go. invariants.go has the invariants of PROTOCOL 13 that are about states. I7, I8 and I10 are about files
+// reboot.go, stop.go, spare.go and membership.go. invariants.go has the invariants of PROTOCOL 13 that are about states. I7, I8 and I10 are about files
 // and records, which the model does not have; I9 is about progress, which the simulation checks. explore.go is the
 // search. It is breadth first, so that a counterexample is as short as possible; trace.go prints it. normalise.go and
 // symmetry.go merge equivalent states. catalog.go lists the guards that can be removed, here and never in the product;

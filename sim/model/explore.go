@@ -193,4 +193,4 @@ func (x *explorer) buildTrace(n uint32) {
 }
 
 // This line compiles only if a node has no padding: equal nodes must be equal bytes.
-const _ = uint(2*4+22+maxNodes+maxWAL+5) - uint(unsafe.Sizeof(node{}))
+const _ = uint(2*4+22+maxNodes+maxWAL+7) - uint(unsafe.Sizeof(node{}))

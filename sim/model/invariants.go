@@ -20,6 +20,7 @@ const (
 	brokenSwitch                      // the winner is not at the position at which it was elected
 	brokenLease                       // clients read or commit outside a lease
 	brokenGate                        // a client has a session on a server that has not admitted it
+	brokenPair                        // a node leaves the durability set although it does not stop alone, or joins it although it stops
 	violations
 )
 
@@ -37,6 +38,7 @@ func (v violation) String() string {
 		"5.6.c: the winner's WAL is not the one that was elected",
 		"4.5.a: a primary serves clients without a lease",
 		"16.28: a client can read or commit on a server that has not admitted clients",
+		"3.4.a: the durability set loses a node that does not stop alone, or gains one that stops",
 	}[v]
 }
 

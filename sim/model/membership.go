@@ -11,7 +11,11 @@ import (
 // changes yields every change of durability and of members. Any change may be proposed at any time. The product's guards
 // decide whether it is allowed.
 func (m *Model) changes(s *state) {
-	if s.left.changes > 0 {
+	switch {
+	case s.left.changes == 0:
+	case m.Stops:
+		m.try(s, act(doChange, 0, 0), m.changeByTable)
+	default:
 		for i := range m.Nodes {
 			if m.isDataNode(i) {
 				m.try(s, act(doChange, 0, int(s.id(i))), func(t *state) bool { return m.changeDurability(t, s.id(i)) })

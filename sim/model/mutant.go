@@ -70,6 +70,8 @@ const (
 	SpareUsedAtPromotion
 	SpareUsedUnconfirmed
 	RestartAfterPowerCut
+	UnlistedWithoutRaft
+	DroppedWhilePrimaryStops
 	mutants
 )
 

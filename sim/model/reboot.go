@@ -13,6 +13,8 @@ const (
 	byCrash       = iota // only its PID 1 dies
 	byCleanReboot        // Postgres shuts down, and the host reboots
 	byPowerCut           // the host goes down under Postgres, and its disk loses the last record
+	bySignal             // it announces its stop, and is not down yet (stop.go)
+	byExit               // it ends that stop
 )
 
 // rebootCleanly shuts the primary i down before its host reboots. The shutdown has made all its WAL durable.

@@ -103,6 +103,8 @@ type node struct {
 	confirmed     uint8           // its report that it serves may reach that gateway, however late; outlasts a crash
 	shutDown      uint8           // durable: the control file shows a clean shutdown of a primary
 	rebooted      uint8           // durable: its host has rebooted since it last ran read-write
+	stopping      uint8           // it has announced its stop; the others remember that until it starts again
+	_             uint8           // keeps the size even, which the compiler would do by padding
 }
 
 const (

@@ -116,6 +116,9 @@ func (m *Model) nodeSuccessors(s *state, i int) {
 		m.try(s, act(doCrash, i, byCleanReboot), func(t *state) bool { return m.rebootCleanly(t, i) })
 		m.try(s, act(doCrash, i, byPowerCut), func(t *state) bool { return m.cutPower(t, i) })
 	}
+	if m.Stops {
+		m.stopSuccessors(s, i)
+	}
 	if m.mut == ReportBeforeFence || m.mut == OwnFenceBeforeKill {
 		one(doFence, m.fenceLate)
 	}
@@ -278,7 +281,7 @@ func (m *Model) crash(s *state, i int) bool {
 // difference whether it starts late or registers late.
 func (m *Model) restart(s *state, i int) bool {
 	n := &s.nodes[i]
-	n.up = 1
+	n.up, n.stopping = 1, 0
 	before := n.boot
 	if before == rolledBackBit+1 {
 		before = 1 // the copy was made in that boot

@@ -86,6 +86,10 @@ func (m *Model) describeStep(was, s *state, a action) string {
 		text = fmt.Sprintf("%s shuts its Postgres down, and its host reboots", who)
 	case k == doCrash && b == byPowerCut:
 		text = fmt.Sprintf("the host of %s loses power, and its disk record %d", who, was.nodes[i].n)
+	case k == doCrash && b == bySignal:
+		text = fmt.Sprintf("%s announces its stop", who)
+	case k == doCrash && b == byExit:
+		text = fmt.Sprintf("%s has stopped", who)
 	case k == doGiveUp:
 		text = fmt.Sprintf("%s kills its suspended Postgres", who)
 	default:

@@ -32,6 +32,7 @@ type World struct {
 	Suspend   bool   // a lapsed lease suspends Postgres, which doubles the states; otherwise it is killed at once
 	Spares    bool   // gateways log in at standbys ahead of their promotion
 	Reboots   bool   // one of the Crashes may also be a reboot of the primary's host, or a power cut
+	Stops     bool   // the Crashes may also be planned stops, and the product decides on the Changes
 	Skip      uint32 // kinds of actions that never happen, which makes the search for a known counterexample shorter
 }
 
@@ -59,6 +60,9 @@ func (w World) bounds() string {
 	}
 	if w.Reboots {
 		s.WriteString(", reboots")
+	}
+	if w.Stops {
+		s.WriteString(", planned stops")
 	}
 	if w.Suspend {
 		s.WriteString(", suspension")
