@@ -61,6 +61,10 @@ type peer struct {
 	statusAt   time.Duration   // when it came
 	streamedAt time.Duration   // when it was last seen to stream from this node; zero: never
 
+	// These outlast its boots. Zero: this node has not seen that.
+	joiningAt   time.Duration // when it was last heard as a node that is no voter yet
+	restartedAt time.Duration // when it last came back with another boot
+
 	reportedEvidence *cluster.Evidence // of another node's death, seen by this peer
 	ownEvidence      *cluster.Evidence // of this peer's own death, seen by this node
 	evidenceAt       time.Duration     // when ownEvidence was seen
@@ -91,9 +95,13 @@ func (m *Machine) onLinkUp(e LinkUp) {
 		// Its PID 1 has started again, so what was known about it is stale. The evidence of the last boot's death
 		// stays, because an election may still use it.
 		m.onUpstreamRestarted(p, e.Boot)
+		if p.boot != (cluster.Boot{}) {
+			p.restartedAt = m.now
+		}
 		*p = peer{
 			inc: e.Inc, changedAt: m.now, host: p.host, distance: p.distance,
 			ownEvidence: p.ownEvidence, evidenceAt: p.evidenceAt,
+			joiningAt: p.joiningAt, restartedAt: p.restartedAt,
 		}
 	}
 	p.boot, p.name = e.Boot, e.Name
@@ -272,6 +280,9 @@ func (m *Machine) onStatus(p *peer, s cluster.Status) {
 
 	p.status, p.statusAt = &s, m.now
 	p.leaving = s.Leaving
+	if m.registered() && !m.st.IsVoter(p.inc) { // until it is registered, this node's state may be an old one
+		p.joiningAt = m.now
+	}
 	if s.Evidence != nil {
 		p.reportedEvidence = s.Evidence
 	}

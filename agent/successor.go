@@ -5,11 +5,12 @@ package agent
 // Before a planned change, the primary chooses its target: the standby that gets all WAL, and is favoured in the
 // election that follows. A bad choice would stop a healthy primary for a node that cannot serve, so the target must be
 // a synchronous standby that streams and reports no obstacle. Among those, the one with the fewest shortcomings is
-// best, and then the one that is least behind.
+// best, then one that spares the clients a second change, and then the one that is least behind (PROTOCOL 10.10).
 
 import (
 	"cmp"
 	"math"
+	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 )
@@ -48,7 +49,29 @@ func (m *Machine) isBetterTarget(a *peer, senderA cluster.Sender, b *peer, sende
 	if penaltyA, penaltyB := a.status.CandidatePenalty(), b.status.CandidatePenalty(); penaltyA != penaltyB {
 		return penaltyA < penaltyB
 	}
+	// Clients would wait for a target that is far behind, or the change would be called off.
+	areClose := max(senderA.Replay, senderB.Replay)-min(senderA.Replay, senderB.Replay) < cluster.SegmentBytes
+	if byPast := m.compareRecentPast(a, b); byPast != 0 && areClose {
+		return byPast > 0
+	}
 	return m.pg.compareStandbys(senderA, senderB) > 0
+}
+
+// newcomerTime is for how long a node that has joined the cluster counts as untried.
+const newcomerTime = 10 * time.Minute
+
+// compareRecentPast is positive if a is more likely than b to stay the primary.
+func (m *Machine) compareRecentPast(a, b *peer) int {
+	isNewcomer := func(p *peer) bool { return p.joiningAt != 0 && m.now < p.joiningAt+newcomerTime }
+	switch {
+	case isNewcomer(a) && !isNewcomer(b):
+		return -1
+	case isNewcomer(b) && !isNewcomer(a):
+		return 1
+	case m.stop.begun: // if the containers are restarted in turn, the one that was restarted last has had its turn
+		return cmp.Compare(a.restartedAt, b.restartedAt)
+	}
+	return 0
 }
 
 // namedTarget returns the target that an operator has named, or zero and why it cannot take over.
