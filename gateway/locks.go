@@ -151,17 +151,17 @@ func (cs *clientSession) judgeLocks(ctx context.Context) {
 
 // hasStopped reports whether a primary has begun to stop by now. Its last report may be old, so its node gets a probe.
 func (g *Gateway) hasStopped(ctx context.Context, at Target) bool {
-	var probe uint64
+	var link, probe uint64 // the session may be older than the present link
 	for end := time.Now().Add(2 * lookupTimeout); time.Now().Before(end) && ctx.Err() == nil; time.Sleep(minPollInterval) {
 		var stopped bool
 		decided := g.withTable(func(t *routingTable) bool {
 			e := t.nodes[at.Node]
-			if e == nil || e.link != at.Link {
+			if e == nil || (probe != 0 && e.link != link) {
 				return true
 			}
 			if probe == 0 {
-				probe = t.nextProbe(at)
-				g.execute([]Action{Probe{Link: at.Link, Question: probe}})
+				link, probe = e.link, t.nextProbe(at)
+				g.execute([]Action{Probe{Link: link, Question: probe}})
 			}
 			stopped = !t.Serves(at, true)
 			return stopped || e.probeAnswered >= probe

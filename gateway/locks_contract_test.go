@@ -23,6 +23,20 @@ func (l *handoverLab) awaitValue(s *labServer, sql, want string) {
 	pgtest.Wait(l.t, sql+" returns "+want, testTimeout, func() bool { return s.One(sql) == want })
 }
 
+// replaceLinks makes the gateways link to the primary's node again.
+func (l *handoverLab) replaceLinks() {
+	l.t.Helper()
+	closed := map[*Gateway]uint64{}
+	l.await("the link is replaced", func(g *Gateway) bool {
+		to, serves := g.m.primary()
+		if serves && closed[g] == 0 {
+			closed[g] = to.Link
+			_ = g.links[to.Link].conn.Close()
+		}
+		return serves && to.Link != closed[g]
+	})
+}
+
 // expectEnd checks that an idle client is told of the end of its session without asking.
 func (l *handoverLab) expectEnd(conn *pgconn.PgConn) {
 	l.t.Helper()
@@ -94,6 +108,7 @@ func TestContractLockCompetitors(t *testing.T) {
 		l.drain = time.Second
 		const lock, waiters = "select pg_advisory_lock(1)", advisoryLocks + " and not granted"
 		holder, waiter := l.session(0, lock+"|"+lock), l.session(1, "select 1")
+		l.replaceLinks() // a leader's session is older than most links
 		waited := waiter.Exec(t.Context(), lock)
 		l.awaitValue(l.old, waiters, "1")
 		l.hold()
