@@ -15,8 +15,8 @@ import (
 	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
-// TestLargePool: a primary that ends without a shutdown loses no session, listener or asynchronous commit, and needs no
-// rewind, and backups go on. If its target lags, it shuts down after all (PROTOCOL 10.1.i).
+// TestLargePool: a primary that ends without a shutdown loses no session, listener, lock or asynchronous commit, and needs
+// no rewind, and backups go on. If its target lags, it shuts down after all (PROTOCOL 10.1.i).
 func TestLargePool(t *testing.T) {
 	needs.Declare(t, needs.Long)
 	store := harness.StartS3(t, t.TempDir())
@@ -28,6 +28,7 @@ func TestLargePool(t *testing.T) {
 	}
 	listener := p.connect("")
 	p.do(listener, "listen news")
+	p.do(pool[1], leaderLock)
 
 	h := p.holdSwitchover()
 	p.Must(p.SignalChild(h.old, "background writer", "STOP")) // it writes WAL every 15 s, which would rightly fail the proof
@@ -35,6 +36,9 @@ func TestLargePool(t *testing.T) {
 	h.finish()
 	p.CheckLogged(h.old, "postgres is ended without a shutdown")
 	h.expect(len(pool)+1, len(pool), pool...)
+	if p.ask(pool[1], "select pg_advisory_unlock(1)::text") != "true" {
+		t.Error("a session has gone on without its lock")
+	}
 	p.do(pool[0], "notify news")
 	_, err := listener.WaitForNotification(harness.Deadline(t, harness.HangTimeout))
 	p.Must(err)
