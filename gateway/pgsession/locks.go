@@ -115,7 +115,8 @@ func (s *Session) CountLocks() (messages []byte) {
 
 // finishCount takes the server's answer to the messages of CountLocks.
 func (s *Session) finishCount() {
-	if s.handover.locks = parseLocks(s.own); s.handover.locks == nil {
+	s.handover.locks = parseLocks(s.own)
+	if s.handover.locks == nil {
 		s.phase = sessionEnded
 	}
 }
