@@ -94,6 +94,9 @@ func (m *Machine) killPostgres() {
 	if m.tasks.inForeground(TaskSwitchover) {
 		m.handover.failOver(m, "postgres was killed during the switchover")
 	}
+	if m.tasks.inForeground(TaskCopyUnlogged) {
+		m.handover.onCopyEnded(m)
+	}
 	if displaced := m.tasks.foreground; displaced != nil { // its Done still comes, and is ignored
 		m.emit(Cancel{ID: displaced.ID})
 		m.tasks.background = append(m.tasks.background, displaced)

@@ -9,7 +9,8 @@ package agent
 //  2. It writes a checkpoint, which leaves little for the shutdown to write.
 //  3. It waits until the target has almost all WAL (handover_catchup.go).
 //  4. The gateways queue new clients, and open transactions finish (likewise).
-//  5. Postgres stops, and sends the target the rest of its WAL (handover_stop.go).
+//  5. Postgres stops, and sends the target the rest of its WAL (handover_stop.go). The unlogged tables follow
+//     (handover_unlogged.go).
 //  6. It asks the raft leader for an election, and answers the operator when the next primary serves (handover_result.go).
 //
 // Until step 5, a handover can be called off, and the primary serves on. Some occasions leave steps out (handover_kind.go).
@@ -34,6 +35,7 @@ type handover struct {
 	held        time.Duration // when gateways were told to queue new clients
 	undrained   bool          // open transactions have outlasted the drain
 	preparation preparation
+	copyTrial   CopyTrial
 }
 
 type handoverPhase uint8
@@ -109,7 +111,7 @@ func (h *handover) announcement(m *Machine) string {
 
 func (h *handover) checkpoint(m *Machine) {
 	h.phase, h.began = handoverCheckpoint, m.now
-	m.runTask(h.checkpointTask())
+	m.runTask(h.checkpointTask(h.copiesUnlogged(m)))
 }
 
 // step takes the next step of a switchover. An election that was opened meanwhile ends it.
@@ -128,11 +130,12 @@ func (h *handover) step(m *Machine) {
 	// Only one task that changes Postgres, the foreground task, runs at a time.
 	if m.tasks.foreground != nil {
 		h.awaitTask(m)
+		h.watchCopy(m)
 		return
 	}
 	switch h.phase {
 	case handoverCheckpoint: // the checkpoint has not begun, because another task was in progress
-		m.runTask(h.checkpointTask())
+		m.runTask(h.checkpointTask(h.copiesUnlogged(m)))
 	case handoverCatchUp, handoverHold:
 		h.approachStop(m)
 	case handoverNone, handoverPrepare, handoverStopping, handoverElection:
@@ -153,7 +156,7 @@ func (h *handover) onTaskDone(m *Machine, t *runningTask, r Result) {
 	// TaskSwitchover is the shutdown of step 5.
 	case t.Kind == TaskSwitchover:
 		h.onStopped(m, t.Epoch, r)
-	case t.Kind == TaskCheckpoint && h.phase == handoverCheckpoint:
+	case t.Kind == TaskCheckpoint && h.phase == handoverCheckpoint && h.acceptsCopyTrial(m, r.CopyTrial):
 		h.phase, h.began = handoverCatchUp, m.now
 	}
 }
@@ -189,6 +192,9 @@ func (h *handover) progress(m *Machine) string {
 	case handoverHold:
 		return "waiting for open transactions"
 	case handoverStopping:
+		if m.tasks.inForeground(TaskCopyUnlogged) {
+			return taskDescriptions[TaskCopyUnlogged]
+		}
 		return "stopping Postgres"
 	case handoverElection:
 		// Nothing is shown if this node only awaits an election that an operator has ordered, or the election is over.

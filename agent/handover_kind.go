@@ -41,22 +41,23 @@ type handoverPolicy struct {
 	prewarm   time.Duration // how long the target may fill its cache (10.1.a)
 	abrupt    bool          // Postgres is killed, because a checkpoint or a shutdown could take minutes (26.7)
 	avoids    losses        // it does not take place at this price
+	copyFor   time.Duration // how long the copy of unlogged relations may be expected to take (10.11); zero: there is none
 }
 
 var handoverPolicies = [...]handoverPolicy{
-	handoverRequested:     {reason: "an operator requested it", unhurried: true, prewarm: prewarmLimit, avoids: lossOfSlots},
-	handoverScheduled:     {reason: "an operator scheduled it", unhurried: true, prewarm: prewarmLimit, avoids: lossOfSlots},
-	handoverForStop:       {reason: "its container was stopped", unhurried: true, prewarm: prewarmLimitAtStop},
-	handoverForRestart:    {reason: "a rolling restart", unhurried: true, prewarm: prewarmLimit},
+	handoverRequested:     {reason: "an operator requested it", unhurried: true, prewarm: prewarmLimit, avoids: lossOfSlots | lossOfUnlogged, copyFor: shortCopy},
+	handoverScheduled:     {reason: "an operator scheduled it", unhurried: true, prewarm: prewarmLimit, avoids: lossOfSlots | lossOfUnlogged, copyFor: shortCopy},
+	handoverForStop:       {reason: "its container was stopped", unhurried: true, prewarm: prewarmLimitAtStop, copyFor: shortCopy},
+	handoverForRestart:    {reason: "a rolling restart", unhurried: true, prewarm: prewarmLimit, avoids: lossOfUnlogged, copyFor: shortCopy},
 	handoverInPlace:       {reason: "a rolling restart", unhurried: true},
-	handoverForForgery:    {reason: "an acknowledgement was forged"},
-	handoverForSpace:      {reason: "its disk was nearly full"},
-	handoverForDamage:     {reason: damageReason, avoids: anyLoss},
-	handoverForUpgrade:    {reason: "stopped for an upgrade"},
+	handoverForForgery:    {reason: "an acknowledgement was forged", copyFor: longCopy},
+	handoverForSpace:      {reason: "its disk was nearly full", copyFor: longCopy},
+	handoverForDamage:     {reason: damageReason, avoids: anyLoss, copyFor: shortCopy},
+	handoverForUpgrade:    {reason: "stopped for an upgrade", copyFor: shortCopy},
 	handoverForRestore:    {reason: "stopped for a restore"},
-	handoverForSlowness:   {reason: cluster.WasSlow, abrupt: true, avoids: anyLoss},
-	handoverForClosedPort: {reason: cluster.WasUnreachable, avoids: anyLoss},
-	handoverForCutOff:     {reason: cluster.WasUnreachable, abrupt: true, avoids: anyLoss},
+	handoverForSlowness:   {reason: cluster.WasSlow, abrupt: true, avoids: anyLoss &^ lossOfUnlogged, copyFor: shortCopy},
+	handoverForClosedPort: {reason: cluster.WasUnreachable, avoids: anyLoss &^ lossOfUnlogged, copyFor: longCopy},
+	handoverForCutOff:     {reason: cluster.WasUnreachable, abrupt: true, avoids: anyLoss &^ lossOfUnlogged},
 }
 
 // handoverOrder is what a handover is to do.
@@ -83,18 +84,21 @@ func (o *handoverOrder) avoids(l losses) bool {
 	if o.request != nil && o.request.MayLoseSlots {
 		l &^= lossOfSlots
 	}
+	if o.request != nil && o.request.MayLoseUnlogged {
+		l &^= lossOfUnlogged
+	}
 	return o.policy().avoids.include(l)
 }
 
 // checkpointTask fills the target's cache, and then writes the checkpoint before the shutdown (PROTOCOL 10.1.a).
-func (o *handoverOrder) checkpointTask() Task {
+func (o *handoverOrder) checkpointTask(triesCopy bool) Task {
 	prewarm := o.policy().prewarm
 	return Task{
 		Kind:     TaskCheckpoint,
 		Limit:    time.Minute + prewarm,
 		Peer:     o.target,
 		Patience: prewarm,
-		Repair:   o.avoids(lossOfUnlogged), // it then fails if there are unlogged relations
+		TryCopy:  triesCopy,
 	}
 }
 

@@ -22,7 +22,7 @@ type losses uint8
 
 const (
 	lossOfSlots    losses = 1 << iota // logical slots
-	lossOfUnlogged                    // the contents of unlogged relations
+	lossOfUnlogged                    // the contents of unlogged relations, if they cannot be copied in time
 	lossOfIndexes                     // those of an extension that writes no WAL
 	lossOfCommits                     // those that wait for no standby, if the primary is not shut down
 
@@ -39,6 +39,9 @@ func (l losses) objection() (why, command string) {
 	}
 	if l.include(lossOfSlots) {
 		command += " --may-lose-slots"
+	}
+	if l.include(lossOfUnlogged) {
+		command += " --may-lose-unlogged"
 	}
 	effects := (l &^ lossOfCommits).effects() // a switchover keeps the commits
 	return "A switchover would " + effects + ", so nothing is changed. To accept that, run `" + command + "`", command
@@ -79,8 +82,7 @@ func (m *Machine) cheapestSuccessor(kind handoverKind, fits func(*peer) bool) (t
 
 // lossesWithAnySuccessor returns what a kind of handover would lose, whichever standby takes over.
 func (m *Machine) lossesWithAnySuccessor(kind handoverKind) (l losses) {
-	// The watches for damaged pages, slowness and a closed port each look for unlogged relations themselves.
-	if m.scrub.seen.Unlogged || m.speed.primary.unlogged || m.ports.seen.Unlogged {
+	if handoverPolicies[kind].avoids.include(lossOfUnlogged) && m.now < m.node.unloggedStayUntil {
 		l |= lossOfUnlogged
 	}
 	if len(m.image.notReplicated) > 0 {

@@ -27,7 +27,6 @@ const (
 type PortsSeen struct {
 	Open, Closed []cluster.Incarnation
 	Gateways     []view.Gateway // that are linked to this node
-	Unlogged     bool           // this node may have unlogged relations; only looked for if its own port was tried
 }
 
 func (PortsSeen) event() {}

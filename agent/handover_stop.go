@@ -91,18 +91,34 @@ func (h *handover) onStopped(m *Machine, epoch cluster.Epoch, r Result) {
 		h.phase, m.node.stoppedInPlace = handoverNone, true
 		return
 	}
+	if r.Unlogged && h.beginCopy(m) {
+		return
+	}
+	h.resign(m, epoch)
+}
+
+// resign gives up the epoch of a Postgres that has stopped.
+func (h *handover) resign(m *Machine, epoch cluster.Epoch) {
 	// killed says that Postgres is known to be gone. Setting down makes this node step down (stepdown.go).
 	h.phase, m.node.killed = handoverElection, true
 	m.node.down = h.resignation(epoch, m.opt.Self)
 }
 
-// abandon ends this primary without a shutdown (PROTOCOL 26.7). The raft leader hears of it before the promise is durable,
-// which may take longer than the lease lasts.
+// abandon ends this primary without a shutdown (PROTOCOL 26.7), unless unlogged relations are worth a short attempt at one.
 func (h *handover) abandon(m *Machine) {
 	if m.st.Paused {
 		h.abort(m, "failover has been paused")
 		return
 	}
+	if h.copiesUnlogged(m) && m.speed.primary.unlogged {
+		h.stopForTarget(m)
+		return
+	}
+	h.resignAtOnce(m)
+}
+
+// resignAtOnce tells the raft leader before the promise is durable, which may take longer than the lease lasts.
+func (h *handover) resignAtOnce(m *Machine) {
 	h.phase, m.node.down = handoverElection, h.resignation(h.epoch, m.opt.Self)
 	m.stepDown()
 	m.sendPrimaryDown()

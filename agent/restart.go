@@ -32,6 +32,7 @@ type restartHost interface {
 	changeUnderWay(ignored change) change
 	chooseTarget(name cluster.NodeName) (cluster.Incarnation, string)
 	slotsSurviveOn(standby *cluster.Status) bool
+	lossesWithAnySuccessor(kind handoverKind) losses
 	beginHandover(o handoverOrder)
 }
 
@@ -232,7 +233,8 @@ func (j *restartJob) mustRestartInPlace(target cluster.Incarnation) bool {
 	// primary (Ending). The target may not even have heard of one that has just become a failover slot.
 	targetLacksSlots := target != 0 && !j.host.slotsSurviveOn(j.peers.get(target).status)
 	losesSlots := len(j.host.Status().Ending) > 0 || targetLacksSlots
-	if lowersLimit || losesSlots {
+	losesUnlogged := j.host.lossesWithAnySuccessor(handoverForRestart).include(lossOfUnlogged)
+	if lowersLimit || losesSlots || losesUnlogged {
 		return true
 	}
 	operatorWantsNoChange := j.st.Paused || j.st.Restart.Only != 0

@@ -244,6 +244,8 @@ func (m *Machine) onForegroundDone(t *runningTask, e Done) {
 		m.onDataReplaced(t, r)
 	case TaskSwitchover, TaskCheckpoint:
 		m.handover.onTaskDone(m, t, r)
+	case TaskCopyUnlogged:
+		m.handover.onCopyEnded(m)
 	case TaskUpgrade:
 		m.onUpgradeDone(r.Beside)
 	case TaskInstall:
@@ -279,6 +281,8 @@ func (m *Machine) onForegroundFailed(t *runningTask, e Done) {
 		m.onRewindFailed(t, e.Err)
 	case TaskSwitchover, TaskCheckpoint:
 		m.handover.onTaskFailed(m, e.Err)
+	case TaskCopyUnlogged: // the successor empties the tables, and the gateways end the sessions that may miss rows
+		m.handover.onCopyEnded(m)
 	case TaskUpgrade:
 		m.onUpgradeTaskFailed(e)
 	case TaskInstall:

@@ -31,7 +31,6 @@ func (ScrubOrder) action() {}
 type ScrubSeen struct {
 	cluster.Scrub
 	Pass, Copy uint64 // of the last order that it reflects
-	Unlogged   bool   // the data has unlogged relations; only known while it is damaged
 }
 
 func (ScrubSeen) event() {}

@@ -24,8 +24,7 @@ func TestIdleClusterMeasuresNothing(t *testing.T) {
 
 func TestSlowPrimaryAvoidsLosses(t *testing.T) {
 	for obstacle, change := range map[string]func(*Machine){
-		"":                   func(*Machine) {},
-		"unlogged tables":    func(m *Machine) { m.speed.primary.unlogged = true },
+		"":                   func(m *Machine) { m.speed.primary.unlogged = true },
 		"--may-lose-slots":   func(m *Machine) { m.slots.primaryOnly = []string{"cdc"} },
 		"could lose commits": func(m *Machine) { m.image.weakCommitSettings = 1 },
 		"a bulk write": func(m *Machine) {

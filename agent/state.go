@@ -39,6 +39,7 @@ type epochState struct {
 	admissionState
 	syncRepState
 	stepDownState
+	unloggedState
 	deferredAttaches []deferredAttach // standbys' requests that wait for the gate to close, or for the promotion
 	lateTargets      int              // switchovers whose target did not catch up; each doubles the next one's wait
 	analyzed         bool             // no statistics are missing since an upgrade

@@ -60,6 +60,8 @@ const (
 	TaskSwitchover TaskKind = "handover"
 	// TaskCheckpoint writes a checkpoint, so that the shutdown of a switchover is short (PROTOCOL 10.1.a).
 	TaskCheckpoint TaskKind = "checkpoint"
+	// TaskCopyUnlogged sends the unlogged relations of the stopped primary to other nodes (PROTOCOL 10.11).
+	TaskCopyUnlogged TaskKind = "copy_unlogged"
 	// TaskUpgrade runs pg_upgrade, or receives another node's upgraded data (PROTOCOL 20.5). The result becomes the
 	// alternate data directory: a second one, beside the one in use.
 	TaskUpgrade TaskKind = "upgrade"
@@ -146,6 +148,7 @@ var taskDescriptions = map[TaskKind]string{
 	TaskRewind:       "rewinding the data",
 	TaskSwitchover:   "switching over to another node",
 	TaskCheckpoint:   "writing a checkpoint before the switchover",
+	TaskCopyUnlogged: "copying the unlogged tables",
 	TaskUpgrade:      "upgrading the data",
 	TaskInstall:      "putting the other data directory in place",
 }
@@ -272,6 +275,9 @@ type Task struct {
 	HoldersLast bool
 	LastWAL     bool // TaskSwitchover: archive the rest of the WAL, because no successor will
 
+	TryCopy   bool                  // TaskCheckpoint: first find out what a TaskCopyUnlogged to Peer would cost
+	Receivers []cluster.Incarnation // TaskCopyUnlogged
+
 	GiveUpSlots bool // TaskSwitchover, TaskStop: an operator has accepted the loss of logical slots (PROTOCOL 12.10.b)
 
 	Refuse bool             // TaskSetReadOnly: make new transactions read-only
@@ -281,8 +287,7 @@ type Task struct {
 	Request     cluster.Request       // TaskXactStatus, TaskDryRunUpgrade, TaskRestore: what Peer has asked for
 	Transaction cluster.TransactionID // TaskXactStatus: the one to look up
 
-	// Repair means, for TaskClone, that it replaces damaged data without an operator's command. For TaskCheckpoint it
-	// means that the task fails if there are unlogged relations, which the switchover would empty (PROTOCOL 24.5.a).
+	// Repair means, for TaskClone, that it replaces damaged data without an operator's command.
 	Repair bool
 	// Scrubbed is for a TaskClone whose source is known to be clean, or damaged. Postgres then does not verify the
 	// checksums of the copy (PROTOCOL 24.6).
@@ -364,12 +369,13 @@ type Result struct {
 	Weak      int                // TaskCheckImage: how many roles, databases and functions lower synchronous_commit
 	NotCopied []string           // TaskCheckImage: what is not replicated to standbys
 
-	Orderly  bool                // TaskSwitchover: Position is the end of all WAL that was inserted, and Task.HoldersLast is met
-	Forged   bool                // TaskProbeCommits: commits do not wait, so an acknowledgement was forged
-	Speed    cluster.SpeedSample // TaskMeasure
-	Unlogged bool                // TaskMeasure: there may be unlogged relations
-	Keys     KeysResult          // TaskKeys
-	Fate     cluster.XactStatus  // TaskXactStatus: whether the transaction was committed
+	Orderly   bool                // TaskSwitchover: Position is the end of all WAL that was inserted, and Task.HoldersLast is met
+	Forged    bool                // TaskProbeCommits: commits do not wait, so an acknowledgement was forged
+	Speed     cluster.SpeedSample // TaskMeasure
+	Unlogged  bool                // TaskMeasure, and a TaskSwitchover that has shut down cleanly: there may be unlogged relations
+	CopyTrial CopyTrial           // TaskCheckpoint
+	Keys      KeysResult          // TaskKeys
+	Fate      cluster.XactStatus  // TaskXactStatus: whether the transaction was committed
 
 	// Beside is the alternate data directory, or zero if there is no complete one. It comes from an inspection, and
 	// from TaskUpgrade, TaskRestore and TaskCheckAlternate.

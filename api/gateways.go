@@ -98,7 +98,7 @@ var limitTexts = map[view.LimitCause]string{
 	view.LimitNoProbe:       "interrupted commits would get 08007, because the gateway may not ask for transaction IDs and WAL positions",
 	view.LimitNoMarkers:     "interrupted autocommit statements may get 08007, because markers need PGQUORUM_GATEWAY_LOGICAL_MARKERS=on or their functions are revoked",
 	view.LimitReadsQuery:    "interrupted autocommit statements may get 08007, because a function reads current_query()",
-	view.LimitUnlogged:      "a change of primary would end sessions, because it empties the unlogged tables",
+	view.LimitUnlogged:      "a failover would end sessions, because it empties the unlogged tables",
 }
 
 func gatewayLimit(l view.GatewayLimit) status.GatewayLimit {

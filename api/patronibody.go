@@ -71,6 +71,9 @@ type CommandBody struct {
 
 	MayLoseSlots bool   `json:"may_lose_slots,omitempty"` // Allow a switchover that loses logical replication slots.
 	Drain        string `json:"drain,omitempty"`          // How long a switchover waits for open transactions: 30s. Default: PGQUORUM_DRAIN.
+
+	MayPause        bool `json:"may_pause,omitempty"`         // Allow a switchover whose copy of the unlogged tables pauses writes for more than 5 s.
+	MayLoseUnlogged bool `json:"may_lose_unlogged,omitempty"` // Allow a switchover that empties the unlogged tables.
 }
 
 func (o CommandBody) apply(s command.Spec, a command.Args, v *view.View) error {

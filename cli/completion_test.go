@@ -25,12 +25,12 @@ func TestCompletion(t *testing.T) {
 		"s":                 "status switchover",
 		"member ":           "add",
 		"switchover ":       "pg1 pg2 pg3",
-		"switchover --":     "--at --cancel --drain --may-lose-slots --timeout",
+		"switchover --":     "--at --cancel --drain --may-lose-slots --may-lose-unlogged --may-pause --timeout",
 		"status --":         "--every --json --timeout --verbose --wait --watch",
 		"status ":           "",
 		"run ":              "",
 		"nonsense ":         "",
-		"switchover pg2 --": "--at --cancel --drain --may-lose-slots --timeout",
+		"switchover pg2 --": "--at --cancel --drain --may-lose-slots --may-lose-unlogged --may-pause --timeout",
 	} {
 		c, out := call(env, append([]string{"words"}, strings.Split(typed, " ")...)...)
 		if code := complete(t.Context(), c); code != exitOK || strings.Join(strings.Fields(out.String()), " ") != want {

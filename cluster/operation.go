@@ -80,6 +80,9 @@ type Request struct {
 
 	DrainMS int64 `json:"drain_ms,omitempty"` // OpSwitchover: how long open transactions may go on; zero: as the primary is configured
 
+	MayPause        bool `json:"may_pause,omitempty"`         // OpSwitchover: the copy of the unlogged tables may take any time
+	MayLoseUnlogged bool `json:"may_lose_unlogged,omitempty"` // OpSwitchover: they may be emptied, if that copy is slow or impossible
+
 	MayStopWrites bool `json:"may_stop_writes,omitempty"` // OpReinit: commits may wait for the clone
 	Check         bool `json:"check,omitempty"`           // OpPromote: only list what would differ
 

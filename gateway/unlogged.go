@@ -4,11 +4,9 @@ package gateway
 
 import (
 	"errors"
-
-	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// A crash or a change of primary empties unlogged tables, and restarts unlogged sequences. A single server ends its
+// A crash, or a change of primary without their copy, empties unlogged tables, and restarts unlogged sequences. A single server ends its
 // sessions then, so none mistakes an emptied table for the one that it has filled or read. A kept session must end too
 // (PROTOCOL 16.13.a). Its statements do not show whether it has used such a table, as through a view or a trigger, so
 // one in its database is enough.
@@ -19,7 +17,6 @@ var errUnloggedEmptied = errors.New("it used a database with unlogged tables or 
 // refuses to read them.
 type unloggedData struct {
 	ofPrimary bool
-	epoch     cluster.Epoch
 	id        uint64 // see view.Service.UnloggedID; zero: the node has not said
 }
 
@@ -37,7 +34,7 @@ func (g *Gateway) unloggedDataAt(to Target) unloggedData {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	d := unloggedData{ofPrimary: true, epoch: to.epoch}
+	d := unloggedData{ofPrimary: true}
 	if node := g.m.nodes[to.Node]; node != nil {
 		d.id = node.service.UnloggedID
 	}

@@ -46,7 +46,8 @@ func TestUnloggedRows(t *testing.T) {
 	}{
 		{"a clean restart", 7, view.Service{Epoch: 1, UnloggedID: 7}, ""},
 		{"a crash", 7, view.Service{Epoch: 1, UnloggedID: 8}, "57P01"},
-		{"another epoch", 7, view.Service{Epoch: 2, UnloggedID: 7}, "57P01"},
+		{"a switchover with a copy", 7, view.Service{Epoch: 2, UnloggedID: 7}, ""},
+		{"a switchover without one", 7, view.Service{Epoch: 2, UnloggedID: 8}, "57P01"},
 		{"a node that does not say", 0, view.Service{Epoch: 1}, "57P01"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -26,6 +26,7 @@
 //   - config.go replicates the configuration of Postgres. credentials*.go and secrets.go follow rotations.
 //   - backups.go, walarchive.go and store*.go run the backups, the user's archive_command and the key-value store.
 //   - kit.go saves the image's binaries for a major upgrade, scrub.go checks pages, and warmup.go fills a standby's cache.
+//   - unlogged.go copies the unlogged tables to the next primary.
 //   - gateway*.go, sharedsockets.go and relay.go serve the gateways and the clients of mounted sockets.
 //
 // What the node reports:

@@ -5,14 +5,12 @@ package node
 import (
 	"context"
 	"net"
-	"slices"
 	"strconv"
 	"sync"
 	"time"
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/pgformat/pages"
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
@@ -80,7 +78,6 @@ func (w portWatcher) try(ctx context.Context, ports []agent.PostgresPort) (seen 
 		})
 	}
 	dials.Wait()
-	seen.Unlogged = slices.Contains(seen.Open, self) && pages.MayHaveUnlogged(w.n.opt.Postgres.DataDir)
 	return seen
 }
 

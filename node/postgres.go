@@ -62,6 +62,7 @@ type localServer struct {
 	restoreSite    pgctl.RestoreSite
 	copyUpgrade    pgctl.CopyUpgrade
 	gauge          gauge.Gauge
+	unlogged       *unloggedCopies
 
 	comparePasswordDue atomic.Bool // clients were admitted since the last comparison
 }
@@ -308,6 +309,7 @@ func (n *node) openPostgres() error {
 	n.demotion.postgres, n.adoption = p, &adoption{n: n, pg: pgctl.StandaloneOf(p)}
 	n.pg, n.clients = p, pgctl.NewGatewayClients(p)
 	n.server = &localServer{n: n, pg: p, files: pgctl.FileCheckOf(p), subscriptions: pgctl.SubscriptionsOf(p), pages: newPageWatch(n, pgctl.PageServerOf(p))}
+	n.server.unlogged = &unloggedCopies{n: n, stage: p.UnloggedStage()}
 	n.server.commitDefaults = pgctl.CommitDefaultsOf(p)
 	n.server.cache, n.server.counters = pgctl.WarmupOf(p)
 	n.server.histories = pgctl.HistoriesOf(p)

@@ -67,12 +67,3 @@ func checkPageFormat(dataDir string) []status.Check {
 	}
 	return []status.Check{c}
 }
-
-// refuseUnlogged stops the automatic switchover away from a damaged primary if that has an unlogged relation, whose
-// content no standby has. The relation may be newer than the scrubber's last report (PROTOCOL 24.5.a).
-func refuseUnlogged(dataDir string) error {
-	if pages.MayHaveUnlogged(dataDir) {
-		return errors.New("it would reset unlogged tables and sequences")
-	}
-	return nil
-}

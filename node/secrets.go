@@ -49,6 +49,8 @@ func (s nodeSecrets) serverTLS() *tls.Config {
 			id, protocols = now.Gateway, []string{gateway.Protocol}
 		} else if slices.Contains(hello.SupportedProtos, copyProtocol) {
 			protocols = []string{copyProtocol}
+		} else if s.n.server != nil && slices.Contains(hello.SupportedProtos, unloggedProtocol) {
+			protocols = []string{unloggedProtocol}
 		} else if slices.Contains(hello.SupportedProtos, transport.TrialProtocol) {
 			protocols = []string{transport.TrialProtocol}
 		} else if s.n.relayed != nil && slices.Contains(hello.SupportedProtos, sockets.RelayProtocol) {

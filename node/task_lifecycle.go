@@ -13,6 +13,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/procfs"
 	"github.com/pgquorum/pgquorum/node/archive"
 	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/pgformat/pages"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
@@ -130,8 +131,9 @@ func (s *localServer) stopForSwitchover(ctx context.Context, t agent.Task) (agen
 	spec := pgctl.StopSpec{KeepSlots: t.Slots, Unawaited: t.Unawaited, Timeout: max(t.Shutdown, 2*time.Second), Idle: t.Idle, Longest: t.Longest, Consumers: t.Consumers}
 	// A shutdown waits for each session's exit, so with many sessions Postgres is suspended, and killed if all are idle
 	// and the successor has all WAL (PROTOCOL 10.1.i). Without that proof it has to run again. The watchdog process
-	// continues it, because it does so only while the primary's lease lasts.
-	if dog := s.n.watchdog.Load(); dog != nil && t.KillIfIdle {
+	// continues it, because it does so only while the primary's lease lasts. Unlogged relations need the shutdown.
+	dataDir := s.n.opt.Postgres.DataDir
+	if dog := s.n.watchdog.Load(); dog != nil && t.KillIfIdle && !pages.MayHaveUnlogged(dataDir) {
 		spec.IdleSessions, spec.Continue = manySessions, dog.Continue
 	}
 	spec.HoldersLast = t.HoldersLast
@@ -151,6 +153,7 @@ func (s *localServer) stopForSwitchover(ctx context.Context, t agent.Task) (agen
 		return s.inspect(ctx)
 	}
 	r := agent.Result{Known: true, Position: end, DiskTL: end.Timeline, Orderly: stopped.HoldersLast == t.HoldersLast}
+	r.Unlogged = stopped.Clean && pages.MayHaveUnlogged(dataDir)
 	r.HighestTL, err = s.pg.HighestTimeline()
 	return r, err
 }

@@ -28,11 +28,13 @@ const copyProtocol = "pgquorum-copy/1"
 const replayLimit = 10 * time.Second
 
 // serveNonLink serves a connection to the raft port that is not a member link: a gateway, a relayed client, or the
-// transfer of upgraded data.
+// transfer of upgraded data or unlogged tables.
 func (n *node) serveNonLink(ctx context.Context, c *tls.Conn) {
 	switch c.ConnectionState().NegotiatedProtocol {
 	case copyProtocol:
 		n.sendUpgraded(ctx, c)
+	case unloggedProtocol:
+		n.server.unlogged.receive(ctx, c)
 	case sockets.RelayProtocol:
 		n.relayed.Serve(ctx, c)
 	default:

@@ -24,6 +24,7 @@ func (s *shell) Work(ctx context.Context, t agent.Task, progress func(string)) (
 		return agent.Result{}, errWitness
 	}
 	begun := Now()
+	server.unlogged.dropIfObsolete(t)
 	r, err := server.dispatchTask(ctx, t, progress)
 	result := "ok"
 	switch {
@@ -85,12 +86,12 @@ func (s *localServer) dispatchTask(ctx context.Context, t agent.Task, progress f
 		return s.upgrade(ctx, t, progress)
 	case agent.TaskRestore:
 		return s.restoreBeside(ctx, t, progress)
-	case agent.TaskCheckpoint: // before a switchover; with Repair, one away from a damaged primary
+	case agent.TaskCheckpoint: // before a switchover
+		trial := s.unlogged.try(ctx, t, progress)
 		s.prewarmTarget(ctx, t, progress)
-		if err := s.checkpointForSwitchover(ctx, progress); err != nil || !t.Repair {
-			return agent.Result{}, err
-		}
-		return agent.Result{}, refuseUnlogged(s.n.opt.Postgres.DataDir)
+		return agent.Result{CopyTrial: trial}, s.checkpointForSwitchover(ctx, progress)
+	case agent.TaskCopyUnlogged:
+		return agent.Result{}, s.unlogged.send(ctx, t.Receivers)
 	case agent.TaskCheckAttach: // a peer wants to stream from this node
 		return s.checkAttach(ctx, t)
 	case agent.TaskWatchFlush:

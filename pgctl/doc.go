@@ -6,7 +6,7 @@
 // Start with pgctl.go: the Postgres type, its parts and the lock order. The other files have one job each:
 //
 //   - Process: start.go, stop*.go, idlestop.go, server*.go, exit.go, foreign.go (another postmaster on our data).
-//   - Failover: fence.go, promote.go, timeline.go, syncrep.go, commitprobe.go, warmup.go.
+//   - Failover: fence.go, promote.go, timeline.go, syncrep.go, commitprobe.go, warmup.go, unlogged.go.
 //   - Configuration: config.go and configserver.go connect package pgconfig, which also has the gate. files.go writes files.
 //   - A node in place: inplace*.go.
 //   - Logins: trust.go, roles.go, borrowedrole.go, passwords*.go.
@@ -17,7 +17,7 @@
 //   - Data directory: datastate.go, bootstrap.go, restore*.go, tablespaces.go, upgrade*.go, and standalone.go for the
 //     data of a single server.
 //   - Rejoin: rewind*.go, clone*.go, source.go, diverged.go, fileaccess.go.
-//   - Answers for the gateways: gateway*.go, ownxids.go, unlogged.go.
+//   - Answers for the gateways: gateway*.go, ownxids.go.
 //   - SQL: session*.go, prepared.go, row.go.
 //   - Other programs: programs.go, tool.go, singleuser.go.
 //

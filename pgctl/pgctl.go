@@ -22,6 +22,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/data/kit"
 	"github.com/pgquorum/pgquorum/pgctl/data/tablespace"
+	"github.com/pgquorum/pgquorum/pgctl/data/unlogged"
 	"github.com/pgquorum/pgquorum/pgctl/replication/slotguard"
 	"github.com/pgquorum/pgquorum/pgctl/server/gate"
 	"github.com/pgquorum/pgquorum/pgctl/server/health"
@@ -144,6 +145,7 @@ type Postgres struct {
 	tablespaces *tablespace.Manager
 	config      *pgconfig.Manager
 	stale       *indexcheck.Stale
+	unlogged    *unlogged.Stage
 	env         []string          // of the postmaster
 	imageMajor  int               // major version of the image's postgres
 	rowsLimit   time.Duration     // time limit for exporting discarded rows; tests raise it
@@ -216,6 +218,7 @@ func New(opt Options) (*Postgres, error) {
 	p.loadBorrowedRole()
 	p.config = p.newConfig(args)
 	p.stale = &indexcheck.Stale{Ask: p.queryDatabase, Dir: opt.StateDir, Manual: opt.ManualReindex, Unusable: isUnusableDatabase}
+	p.unlogged = &unlogged.Stage{DataDir: opt.DataDir, Pipe: filepath.Join(opt.RunDir, "unlogged"), SetRecoveryEndCommand: p.config.SetRecoveryEndCommand}
 	p.env = serverEnv(opt.Env, p.serviceFile())
 	for _, dir := range []string{opt.StateDir, p.confDir(), opt.RunDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {

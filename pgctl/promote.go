@@ -61,14 +61,17 @@ func (p *Postgres) Promote(ctx context.Context, t cluster.Timeline, elected clus
 		}
 	}
 	// An unopened server was elected while it accepted no connections yet.
-	res, err := promote.Promote(ctx, promote.Params{
+	params := promote.Params{
 		PGDATA:        p.opt.DataDir,
 		PostmasterPID: pid,
 		Timeline:      t,
 		Elected:       elected,
 		Ask:           p.urgentQuerier(),
 		Unopened:      gateIsUnproved || p.isUnopened(), // either way, no login works before the promotion
-	})
+	}
+	var res promote.Result
+	var err error
+	p.withUnlogged(ctx, elected, func() { res, err = promote.Promote(ctx, params) })
 	if err == nil && gateIsUnproved { // the locks of replay are gone, so the test login works now (PROTOCOL 1.10.b)
 		err = p.config.CloseGateAgain(ctx)
 	}

@@ -164,6 +164,9 @@ func (p *Postgres) prepareStart(spec StartSpec) error {
 			return err
 		}
 	}
+	if spec.Elected && spec.Recovery {
+		p.keepOwnUnlogged()
+	}
 	if spec.Elected { // if no node has sound data, one whose WAL was reset is elected
 		if err := wal.AllowRecovery(p.opt.DataDir); err != nil {
 			return err

@@ -22,7 +22,6 @@ type portWorld struct {
 
 	// gateways are the reports of the gateways, given the primary of the moment.
 	gateways []func(primary *node) view.GatewayPath
-	unlogged bool
 }
 
 func newPortWorld(t *testing.T, opt Options) *portWorld {
@@ -66,7 +65,7 @@ func (w *portWorld) tryPorts() {
 		if from.life == nil || from.witness {
 			continue
 		}
-		seen := agent.PortsSeen{Gateways: gateways, Unlogged: w.unlogged}
+		seen := agent.PortsSeen{Gateways: gateways}
 		for _, port := range from.life.m.PortsToTry(gateways) {
 			to := w.nodeNamed(string(w.check.newest.NameOf(port.Node)))
 			if to.life != nil && to.life.pg != nil && !w.net.closed[from.idx][to.idx] {
@@ -120,13 +119,15 @@ func TestClosedPrimaryHandsOver(t *testing.T) {
 		opt   Options
 		fault func(*portWorld)
 	}{
-		"streams go on":  {Options{Clients: 4}, closePrimary},
-		"async":          {Options{Clients: 4, Mode: cluster.ModeAsync}, closePrimary},
-		"with a witness": {Options{Clients: 4, Witnesses: 1}, closePrimary},
-		"no gateways":    {Options{Clients: 4}, func(w *portWorld) { w.gateways = nil; w.closePort(w.primary) }},
-		"a standby too":  {Options{Clients: 4}, func(w *portWorld) { w.closePort(w.primary); w.closePort(w.standbyOf(w.primary)) }},
+		"streams go on":   {Options{Clients: 4}, closePrimary},
+		"async":           {Options{Clients: 4, Mode: cluster.ModeAsync}, closePrimary},
+		"unlogged tables": {Options{Clients: 4, UnloggedCopy: time.Second}, closePrimary},
+		"with a witness":  {Options{Clients: 4, Witnesses: 1}, closePrimary},
+		"no gateways":     {Options{Clients: 4}, func(w *portWorld) { w.gateways = nil; w.closePort(w.primary) }},
+		"a standby too":   {Options{Clients: 4}, func(w *portWorld) { w.closePort(w.primary); w.closePort(w.standbyOf(w.primary)) }},
 		// Without clients, because a commit that waits would have the raft leader open the election.
-		"streams end": {Options{}, func(w *portWorld) { w.cutOff(w.primary) }},
+		"streams end":                        {Options{}, func(w *portWorld) { w.cutOff(w.primary) }},
+		"streams end beside unlogged tables": {Options{UnloggedCopy: time.Second}, func(w *portWorld) { w.cutOff(w.primary) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newPortWorld(t, c.opt)
@@ -138,6 +139,9 @@ func TestClosedPrimaryHandsOver(t *testing.T) {
 			next := w.serving()
 			if next == nil || w.net.closed[w.standbyOf(next).idx][next.idx] || w.check.newest.ResignationBefore(w.epoch+1) != cluster.ResignationUnreachable {
 				t.Fatalf("no node with an open port has taken over\n%s", w.Summary())
+			}
+			if name == "unlogged tables" && !hasCopy(w.World) {
+				t.Error("they were not copied")
 			}
 			healthy(t, w.World, 30*time.Second)
 			w.pass(time.Minute)
@@ -190,7 +194,6 @@ func TestClosedPrimaryStays(t *testing.T) {
 			w.primary.life.post(agent.Requested{Request: cluster.Request{ID: 1, Op: cluster.OpPause}})
 		}},
 		"a standby is down": {problem: noSuccessor, besides: func(w *portWorld) { w.standbyOf(w.primary).life.end(false) }},
-		"unlogged tables":   {problem: "A switchover would reset unlogged", besides: func(w *portWorld) { w.unlogged = true }},
 		"no stream, and a closed standby could win": {problem: noSuccessor, besides: func(w *portWorld) {
 			w.cutOff(w.primary)
 			w.closePort(w.standbyOf(w.primary))

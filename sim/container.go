@@ -57,6 +57,8 @@ type container struct {
 	scrubOrder   agent.ScrubOrder
 	load         loadReading
 	mutantState  mutantState
+
+	unloggedFrom cluster.Position // the shutdown whose unlogged relations it has received last
 }
 
 // processClass identifies the process of a container that does something.

@@ -37,7 +37,7 @@ func (j *job) measure() {
 			s.Links, took = append(s.Links, link), max(took, link.Busy)
 		}
 	}
-	l.after(byAgent, took, func() { j.finish(agent.Result{Speed: s}, nil) })
+	l.after(byAgent, took, func() { j.finish(agent.Result{Speed: s, Unlogged: j.t.Measure.Unlogged && w.hasUnlogged()}, nil) })
 }
 
 func (p netPath) delay() time.Duration { return p.wires[0].Delay + p.wires[1].Delay }

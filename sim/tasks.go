@@ -119,6 +119,8 @@ func (j *job) begin() {
 		j.rejoin()
 	case agent.TaskSwitchover:
 		j.switchover()
+	case agent.TaskCopyUnlogged:
+		j.copyUnlogged()
 	case agent.TaskDryRunUpgrade, agent.TaskInitUpgradeTarget, agent.TaskAnalyze:
 		j.later(1000000, 3000000, func() { j.finish(agent.Result{Note: "it took 3 s"}, nil) })
 	case agent.TaskRestore:
@@ -436,5 +438,5 @@ func (j *job) checkpoint() {
 		return
 	}
 	p.checkpoint()
-	j.finish(agent.Result{}, nil)
+	j.finish(agent.Result{CopyTrial: j.copyTrial()}, nil)
 }

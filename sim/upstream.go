@@ -244,7 +244,7 @@ func (j *job) switchover() {
 			j.finish(agent.Result{}, errNotRunning)
 			return
 		}
-		if j.t.KillIfIdle && p.idleAndSentTo(j.t.Slots[0]) && l.w.rng.IntN(2) == 0 {
+		if j.t.KillIfIdle && !l.w.hasUnlogged() && p.idleAndSentTo(j.t.Slots[0]) && l.w.rng.IntN(2) == 0 {
 			l.terminatePostgres("switched over while idle")
 			j.finish(l.inspectDataDir(), nil)
 			return
@@ -264,7 +264,9 @@ func (j *job) switchover() {
 				return
 			}
 			l.terminatePostgres("switched over")
-			j.finish(l.inspectDataDir(), nil)
+			r := l.inspectDataDir()
+			r.Unlogged = l.w.hasUnlogged() && !l.vol.pg.crashed
+			j.finish(r, nil)
 		}
 		wait()
 	})

@@ -40,6 +40,8 @@ type Options struct {
 	Early     bool      // faults begin before all nodes have joined
 	Founded   bool      // but not before there is data
 	Out       io.Writer // the whole trace, if set
+
+	UnloggedCopy time.Duration // how long a copy of the unlogged relations takes; zero: there are none
 }
 
 // World is one simulated cluster with its surroundings.

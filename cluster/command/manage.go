@@ -25,17 +25,19 @@ var (
 	checkOnly      = Param{Name: "check", Help: "only list what would differ from the source, or be lost"}
 	MayLoseCommits = Param{Name: "may_lose_commits", Help: "delete the data even if it may hold commits that no other node has"}
 
-	oneNode       = Node.positional().required("name the node")
-	candidate     = Param{Name: Node.Name, JSON: "candidate", Kind: KindAnyNode, Placeholder: "NODE", Positional: true}
-	mayLoseSlots  = Param{Name: "may_lose_slots", Help: "switch over even if the new primary lacks logical replication slots"}
-	mayStopWrites = Param{Name: "may_stop_writes", Help: "clone it even if commits have to wait for that, as beside a witness"}
-	drain         = Param{Name: "drain", Kind: KindDuration, Placeholder: "duration", Help: "how long open transactions may go on while new ones wait, from 500ms to 2m, and not with --at; default: PGQUORUM_DRAIN"}
-	finish        = Param{Name: "finish"}
-	undo          = Param{Name: "undo", Help: "roll back the last upgrade; without --may-lose-commits, only show what would be lost"}
-	takeOver      = Param{Name: "take_over", Help: "if the existing backups may be another cluster's: leave them, and continue in a new folder"}
-	transactionID = Param{Name: "id", Kind: KindText, Placeholder: "ID", Positional: true, Missing: "give the id that the client saved before COMMIT"}
-	oldCluster    = Param{Name: "cluster", Kind: KindText, Placeholder: "CLUSTER", Positional: true}
-	at            = Param{
+	oneNode         = Node.positional().required("name the node")
+	candidate       = Param{Name: Node.Name, JSON: "candidate", Kind: KindAnyNode, Placeholder: "NODE", Positional: true}
+	mayLoseSlots    = Param{Name: "may_lose_slots", Help: "switch over even if the new primary lacks logical replication slots"}
+	mayPause        = Param{Name: "may_pause", Help: "copy the unlogged tables even if that pauses writes for more than 5 s; not with --at"}
+	mayLoseUnlogged = Param{Name: "may_lose_unlogged", Help: "empty the unlogged tables if their copy would take too long, or is impossible; not with --at"}
+	mayStopWrites   = Param{Name: "may_stop_writes", Help: "clone it even if commits have to wait for that, as beside a witness"}
+	drain           = Param{Name: "drain", Kind: KindDuration, Placeholder: "duration", Help: "how long open transactions may go on while new ones wait, from 500ms to 2m, and not with --at; default: PGQUORUM_DRAIN"}
+	finish          = Param{Name: "finish"}
+	undo            = Param{Name: "undo", Help: "roll back the last upgrade; without --may-lose-commits, only show what would be lost"}
+	takeOver        = Param{Name: "take_over", Help: "if the existing backups may be another cluster's: leave them, and continue in a new folder"}
+	transactionID   = Param{Name: "id", Kind: KindText, Placeholder: "ID", Positional: true, Missing: "give the id that the client saved before COMMIT"}
+	oldCluster      = Param{Name: "cluster", Kind: KindText, Placeholder: "CLUSTER", Positional: true}
+	at              = Param{
 		Name: "at", JSON: "scheduled_at", Kind: KindTime, Placeholder: "TIME",
 		Help: `schedule it for TIME: 03:00, "2027-01-30 03:00", RFC 3339 or +2h; in UTC, unless it has an offset`,
 	}
@@ -48,6 +50,7 @@ func build(a Args) (r cluster.Request, err error) {
 		Target: a.Node(), At: a.Number(at), Cancel: a.Bool(Cancel), Undo: a.Bool(undo), Finish: a.Bool(finish),
 		MayLose: a.Bool(MayLoseCommits), MayLoseSlots: a.Bool(mayLoseSlots), TakeOver: a.Bool(takeOver), Check: a.Bool(checkOnly),
 		Transaction: a.Text(transactionID), Old: a.Text(oldCluster), MayStopWrites: a.Bool(mayStopWrites), DrainMS: a.Duration(drain).Milliseconds(),
+		MayPause: a.Bool(mayPause), MayLoseUnlogged: a.Bool(mayLoseUnlogged),
 	}
 	switch {
 	case r.Undo && r.Finish:
@@ -58,6 +61,8 @@ func build(a Args) (r cluster.Request, err error) {
 		err = errors.New("--cancel takes no node and no time")
 	case a.Given(drain) && (r.Cancel || a.Given(at)):
 		err = errors.New("--drain is for an immediate switchover: a scheduled one uses PGQUORUM_DRAIN")
+	case (r.MayPause || r.MayLoseUnlogged) && (r.Cancel || a.Given(at)):
+		err = errors.New("--may-pause and --may-lose-unlogged are for an immediate switchover")
 	case a.Given(drain) && (a.Duration(drain) < cluster.MinDrain || a.Duration(drain) > cluster.MaxDrain):
 		err = fmt.Errorf("--drain must be between %s and %s", cluster.MinDrain, cluster.MaxDrain)
 	}
@@ -68,7 +73,7 @@ func manageCommands() []Spec {
 	return []Spec{
 		{
 			Op: cluster.OpSwitchover, Help: "switch over to NODE, or to the best standby",
-			Params: []Param{candidate, at, drain, mayLoseSlots, Cancel.described("cancel the scheduled one"), Timeout},
+			Params: []Param{candidate, at, drain, mayLoseSlots, mayPause, mayLoseUnlogged, Cancel.described("cancel the scheduled one"), Timeout},
 			Build:  build, Slow: true, Route: "POST /switchover",
 			Functions: []Function{
 				{Params: []Param{candidate}},

@@ -157,7 +157,8 @@ func (s leaver) takeOver(ctx context.Context, r cluster.Request) (v *view.View, 
 		v = s.node.View()
 		return v.ServingPrimary() == v.Self
 	}
-	switchover := cluster.Request{Op: cluster.OpSwitchover, Target: s.opt.Name, MayLoseSlots: r.MayLoseSlots}
+	// Writes are about to end anyway, so the unlogged tables are copied however long that takes.
+	switchover := cluster.Request{Op: cluster.OpSwitchover, Target: s.opt.Name, MayLoseSlots: r.MayLoseSlots, MayPause: true}
 	for began := time.Now(); !serves(); {
 		a, err := s.pending.roundTrip(ctx, switchover, s.node.Submit) // submits it to this node's agent, and waits
 		switch {

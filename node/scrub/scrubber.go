@@ -72,7 +72,6 @@ type Scrubber struct {
 	count       progress.Count
 	note        string
 	headersOnly bool // the data has no checksums
-	unlogged    bool // the data has unlogged relations; only known while it is damaged
 	errors      int  // consecutive ones
 	failure     string
 	saved       []byte           // the record as last written
@@ -163,7 +162,6 @@ func (s *Scrubber) Run(ctx context.Context) {
 		if s.saved, err = s.save(file, s.saved); err != nil {
 			s.opt.Log.Debug("the state of the scrub is not saved", "err", err)
 		}
-		s.unlogged = len(s.Damage) > 0 && pages.MayHaveUnlogged(s.opt.DataDir)
 		if s.order.Run { // the status names a lack of checksums before any scrub
 			dir, err := pages.Open(s.opt.DataDir)
 			s.headersOnly = err == nil && !dir.Checksums
@@ -210,7 +208,7 @@ func (s *Scrubber) begin() {
 }
 
 func (s *Scrubber) publish() {
-	seen := agent.ScrubSeen{Pass: s.order.Pass, Copy: s.order.Copy, Unlogged: s.unlogged,
+	seen := agent.ScrubSeen{Pass: s.order.Pass, Copy: s.order.Copy,
 		Damage: slices.Clone(s.Damage), Suspects: s.order.Run && len(s.Suspects)+len(s.inquired()) > 0, Running: s.Pass != nil,
 		Progress: s.note, Failure: s.failure, HeadersOnly: s.headersOnly, Ended: s.Ended, Repaired: s.Repaired, Recurred: s.Recurred}
 	if !reflect.DeepEqual(&seen, s.told) {

@@ -112,15 +112,6 @@ func TestScrubber(t *testing.T) {
 		l.write(pgtest.EmptyPage(2))
 		l.after(idleInterval+time.Second, true, 0)
 	})
-	inLab(t, "it reports unlogged relations beside damage", func(l *lab) {
-		l.write(pgtest.GarbagePage())
-		l.Order(agent.ScrubOrder{Run: true, Pass: 1})
-		before := l.after(2*time.Minute, false, 1)
-		pgtest.Overwrite(l.t, l.dir+"/base/6/30_init", 0, pgtest.EmptyPage(1))
-		if now := l.after(idleInterval+time.Second, false, 1); before.Unlogged || !now.Unlogged {
-			l.t.Errorf("without one: %t, with one: %t", before.Unlogged, now.Unlogged)
-		}
-	})
 	inLab(t, "it begins by itself", func(l *lab) {
 		l.write(pgtest.GarbagePage())
 		l.after(23*time.Hour, false, 0)

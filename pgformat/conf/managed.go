@@ -57,6 +57,7 @@ type ManagedParams struct {
 	Limits      map[string]int    // from pg_control: the minimum for recovery (PROTOCOL 12.3)
 	Extra       []guc.Setting     // further managed settings, such as a large wal_keep_size during recovery
 	ReadOnly    bool              // new writes are refused (PROTOCOL 12.11)
+	RecoveryEnd string            // recovery_end_command (PROTOCOL 10.11.d)
 }
 
 // SyncCommitMirror is a custom setting that mirrors synchronous_commit. A database owner can override
@@ -103,7 +104,7 @@ func recoverySettings(p ManagedParams) [][2]string {
 		{"recovery_target_xid", ""},
 		{"recovery_target_lsn", ""},
 		{"restore_command", ""},
-		{"recovery_end_command", ""},
+		{"recovery_end_command", p.RecoveryEnd},
 		{"recovery_min_apply_delay", "0"},
 		{"primary_conninfo", ConnInfo},
 		{"primary_slot_name", p.SlotName},

@@ -42,7 +42,7 @@ type Dir struct {
 
 // Open reads the format of a data directory.
 func Open(path string) (Dir, error) {
-	c, err := wal.ReadControl(path)
+	d, c, err := openLayout(path)
 	if err != nil {
 		return Dir{}, err
 	}
@@ -52,8 +52,17 @@ func Open(path string) (Dir, error) {
 	if fsinfo.Resolves(filepath.Join(path, "pg_tde")) {
 		return Dir{}, fmt.Errorf("%w: pg_tde may have encrypted them", ErrUnsupported)
 	}
+	return d, nil
+}
+
+// openLayout is enough to find the files, whatever their pages are.
+func openLayout(path string) (Dir, wal.Control, error) {
+	c, err := wal.ReadControl(path)
+	if err != nil {
+		return Dir{}, c, err
+	}
 	major, err := os.ReadFile(filepath.Join(path, "PG_VERSION"))
-	return Dir{path, c.DataChecksums, c.SegmentBlocks, fmt.Sprintf("PG_%s_%d", bytes.TrimSpace(major), c.CatalogVersion)}, err
+	return Dir{path, c.DataChecksums, c.SegmentBlocks, fmt.Sprintf("PG_%s_%d", bytes.TrimSpace(major), c.CatalogVersion)}, c, err
 }
 
 // relationFile leaves out temporary relations, and the free space and visibility maps: Postgres rebuilds their invalid

@@ -74,20 +74,6 @@ func (d Dir) directories() ([]string, error) {
 	return all, nil
 }
 
-// MayHaveUnlogged reports whether a data directory has an unlogged relation, or cannot be listed. It goes by the
-// initialization forks, because the catalogs may be damaged.
-func MayHaveUnlogged(path string) bool {
-	d, err := Open(path)
-	if err != nil {
-		return true
-	}
-	dirs, err := d.directories()
-	return err != nil || slices.ContainsFunc(dirs, func(dir string) bool {
-		names, err := d.names(dir)
-		return err != nil || slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, "_init") })
-	})
-}
-
 // walk visits the files that are checked, from a cursor on.
 func (d Dir) walk(from Cursor, visit func(at Cursor, first cluster.Page) error) error {
 	dirs, err := d.directories()

@@ -106,16 +106,16 @@ func TestSignsOfDamage(t *testing.T) {
 	tc.StopAndVerify()
 }
 
-// TestRepairByReindex: the primary keeps its unlogged rows, and the statement in the status ends the damage (PROTOCOL 24.5.a).
+// TestRepairByReindex: the primary stays, and the statement in the status ends the damage (PROTOCOL 24.5.a).
 func TestRepairByReindex(t *testing.T) {
 	needs.Declare(t, needs.Long)
-	tc := harness.StartCluster(t, harness.Options{})
+	tc := harness.StartCluster(t, harness.Options{Env: map[string]string{"PGQUORUM_REJOIN": "manual"}})
 	p := tc.PrimaryNode()
 	tc.MustSQL(p, "create unlogged table carts as select 'kept'")
 	tc.CreateColdTable("photos", p)
 	tc.Damage(p, "photos_pkey", harness.GarbagePage)
 	tc.CheckOutput(p, 1, "pgquorum verify", "DAMAGED")
-	tc.WaitOutput(p, "pgquorum status --json || true", "A switchover would reset unlogged", 0)
+	tc.WaitOutput(p, "pgquorum status --json || true", "PGQUORUM_REJOIN is manual", 0)
 	tc.CheckOutput(p, 0, "pgquorum status --json | grep -o 'REINDEX INDEX [^`]*' | sort -u | psql -U postgres", "REINDEX")
 	tc.AwaitRedundancy()
 	tc.CheckOutput(p, 0, "pgquorum verify && psql -U postgres -c 'table carts'", "kept")

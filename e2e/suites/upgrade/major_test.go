@@ -49,6 +49,9 @@ func TestUpgradeCommand(t *testing.T) {
 	if got, err := tc.SQL(tc.Ctx, tc.PrimaryNode(), harness.CheckIndexesSQL); err != nil || got != "t" {
 		t.Errorf("indexes after the upgrade: %s, %v", got, err)
 	}
+	if got, err := tc.SQL(tc.Ctx, tc.PrimaryNode(), "TABLE passing"); err != nil || got != "1" {
+		t.Errorf("the unlogged table after the upgrade: %s, %v", got, err)
+	}
 	tc.RunFault(harness.KillPrimary)
 	tc.StopAndVerify()
 

@@ -149,6 +149,7 @@ type managedState struct {
 	verified     bool              // a new session has shown applied
 	syncSlots    bool              // this standby synchronizes the primary's logical slots
 	readOnly     bool              // default_transaction_read_only is forced on
+	recoveryEnd  string            // recovery_end_command; it outlasts a start
 	extra        []guc.Setting     // further lines
 	userAtStart  map[string]string // the user's settings at the last start
 	limits       map[string]int    // max_connections and the like from pg_control, at the last start in recovery
@@ -276,7 +277,7 @@ func (m *Manager) writeManagedLocked(s Settings, durably bool) (changed bool, er
 		WALInitZero: s.WALInitZero, SlotName: cluster.SlotName(m.Incarnation),
 		// Logical slots on a standby need hot_standby_feedback, or the primary removes catalog rows that they use.
 		Awaited: s.Awaited, CopySlots: syncSlots, Feedback: syncSlots || (s.Recovery && hacleanup.HasLogicalSlots(m.DataDir)),
-		User: m.UserSettings(), Limits: st.limits, Extra: st.extra, ReadOnly: st.readOnly,
+		User: m.UserSettings(), Limits: st.limits, Extra: st.extra, ReadOnly: st.readOnly, RecoveryEnd: st.recoveryEnd,
 	})
 	if err != nil {
 		return false, err
@@ -510,6 +511,21 @@ func (m *Manager) SyncsSlots() bool { return m.managed.snapshot().syncSlots }
 func (m *Manager) StopSlotSync() bool {
 	before, _ := m.managed.setSlotSync(false, false)
 	return before.syncSlots
+}
+
+// SetRecoveryEndCommand sets recovery_end_command, for a running server and for all later starts.
+func (m *Manager) SetRecoveryEndCommand(command string) error {
+	m.managed.writeMu.Lock()
+	defer m.managed.writeMu.Unlock()
+	st := m.managed.update(func(s *managedState) { s.recoveryEnd = command })
+	if !m.running() {
+		return nil
+	}
+	changed, err := m.writeManagedLocked(st.applied, false)
+	if err != nil || !changed {
+		return err
+	}
+	return m.server.SignalReload()
 }
 
 // SetExtra replaces StartSpec.Extra while Postgres runs.

@@ -119,7 +119,7 @@ func (c *comparison) findUnreplicated(db string, used [][]string) {
 			e.first = u[3]
 		case "unlogged":
 			tables, _ := strconv.Atoi(u[2])
-			c.unlogged.add("each change of the primary empties tables that are UNLOGGED, and restarts their sequences", "to keep their rows, ALTER TABLE ... SET LOGGED", u[3]+" in database "+db, tables)
+			c.unlogged.add("a failover empties tables that are UNLOGGED, and restarts their sequences", "to keep their rows, ALTER TABLE ... SET LOGGED", u[3]+" in database "+db, tables)
 			continue
 		case "setting":
 			logs = logs || slices.Contains([]string{"on", "true", "yes", "1"}, strings.ToLower(u[2]))

@@ -91,7 +91,7 @@ type Findings struct {
 	Lacks     bool                // one of them is a missing extension or library
 	Updates   []string            // extensions that are newer in this image than in the data
 	NotCopied []string            // what standbys do not have, or cannot replay
-	Unlogged  []string            // unlogged tables, which a change of primary empties; may be intended
+	Unlogged  []string            // unlogged tables, which a failover empties; may be intended
 	Lowered   SyncCommitOverrides // overrides of synchronous_commit
 
 	Databases   []string    // those that allow connections
