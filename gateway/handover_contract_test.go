@@ -36,13 +36,16 @@ type labServer struct {
 	node *fakeNode
 }
 
-func newHandoverLab(t *testing.T, pgLab *pgtest.Lab) *handoverLab {
+func newHandoverLab(t *testing.T, pgLab *pgtest.Lab, prepare ...func(*lab)) *handoverLab {
 	t.Helper()
 	own := new(atomic.Uint64)
 	ownsXIDs := func(xids []uint64) bool { return slices.Equal(xids, []uint64{own.Load()}) }
 	first := newSessionLab(t, 3*testTimeout, nil, nil, spareHost{func() string { return "same" }}.install, func(l *lab, opt *Options) {
 		opt.Spares = false
 		l.a.server.OwnsXIDs, l.b.server.OwnsXIDs = ownsXIDs, ownsXIDs
+		for _, f := range prepare {
+			f(l)
+		}
 		l.a.setService(view.Service{})
 	})
 	second := &lab{t: t, spareTimes: defaultSpareTimes}
@@ -224,5 +227,20 @@ func TestContractWeakCommits(t *testing.T) {
 		l.expect(local, "select 1", ends)
 		l.expect(whole, "select 1", ends)
 		l.expect(idle, "select 1", "1") // its only commit was handed over
+	})
+}
+
+// TestContractLoweredDefault: a default that was lowered after a session's login reaches it with the switchover, and is raised
+// (PROTOCOL 16.26.a).
+func TestContractLoweredDefault(t *testing.T) {
+	pgtest.Each(t, func(t *testing.T, pgLab *pgtest.Lab) {
+		l := newHandoverLab(t, pgLab, func(l *lab) { // in quorum mode
+			l.a.server.Commits, l.b.server.Commits = finderFunc(evenCommitted), finderFunc(evenCommitted)
+		})
+		writer := l.session(0, "insert into t values (1)")
+		l.session(1, "alter role all set synchronous_commit = local")
+		l.switchover()
+		l.gateways[0].execAll(writer, "insert into t values (2)")
+		l.expect(writer, "select reset_val || ' ' || setting from pg_settings where name = 'synchronous_commit'", "local on")
 	})
 }

@@ -42,6 +42,7 @@ type Server struct {
 	negotiated    bool              // it has sent NegotiateProtocolVersion
 	authenticated bool              // it is verified, and has sent AuthenticationOk
 	commits       commitCheck       // whether the session's commits wait for standbys there
+	mayBeWeak     bool              // see AllowWeakCommits
 }
 
 func (s *Server) recordParameter(body []byte) {

@@ -108,7 +108,7 @@ func (s *Server) CheckCommits() error {
 }
 
 // AllowWeakCommits is for a session that can have lost no commit.
-func (s *Server) AllowWeakCommits() { s.commits = commitsFit }
+func (s *Server) AllowWeakCommits() { s.mayBeWeak = true }
 
 // commitCheck is the result of CheckCommits.
 type commitCheck uint8
@@ -126,8 +126,12 @@ func (s *Session) Replay(b *Server) error {
 			return err
 		}
 	}
-	if b.commits == commitsWeak {
+	if b.commits == commitsWeak && !b.mayBeWeak {
 		return errWeakCommit
+	}
+	if b.commits == commitsWeak { // the default may have been lowered since the session's last login
+		s.level.note(lowersCommit)
+		s.level.defaultIsFit = false
 	}
 	if err := s.replayState(b); err != nil {
 		return err
