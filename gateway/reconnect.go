@@ -79,7 +79,8 @@ func (cs *clientSession) resume(ctx context.Context, proof []byte) (b *backend, 
 		onlyReads, err = cs.restoreState(b, proof)
 		lost := first && isServerLoss(err)
 		retries := lost || (err != nil && time.Now().Before(limit) && cs.g.hasClosed(ctx, b.to))
-		if !retries {
+		hasLocks := b.spare != nil && b.spare.locks != nil // they end with this backend, and the client must hear that at once
+		if !retries || hasLocks {
 			return b, onlyReads, err
 		}
 		cs.g.unregister(b.proxyConn)

@@ -119,11 +119,12 @@ func (u *spareUpkeep) publish(missing []*clientSession) {
 func (u *spareUpkeep) sortOut(deserving []*clientSession) (missing []*clientSession, held int) {
 	s := u.set
 	s.g.mu.Lock()
-	unwanted := maps.Clone(s.idle)
+	unwanted, standing := maps.Clone(s.idle), maps.Clone(s.idle)
+	maps.DeleteFunc(standing, func(_ *clientSession, b *spare) bool { return !b.standing })
 	s.g.mu.Unlock()
 	retries := map[*clientSession]spareRetry{}
 	for _, cs := range deserving {
-		if b := unwanted[cs]; b != nil && b.standing && !peerClosed(b.conn) {
+		if b := standing[cs]; b != nil && !peerClosed(b.conn) {
 			delete(unwanted, cs)
 		} else {
 			missing, retries[cs] = append(missing, cs), u.retries[cs]
