@@ -36,7 +36,8 @@ func IsOnlyForNodes(name string) bool {
 	plain := strings.TrimSuffix(name, fileSuffix)
 	isRead := slices.Contains(gatewayVars, name) || slices.Contains(gatewayVars, plain) || isForReadingBackups(plain)
 	isCached := plain == "PGQUORUM_CERT_NAMES" // a gateway keeps the certificate that a node has made of it
-	return isOwnVariable(name) && !isRead && !isCached
+	isExposed := plain == secretVar            // whoever takes it from a gateway wants it gone
+	return isOwnVariable(name) && !isRead && !isCached && !isExposed
 }
 
 // ParseGateway is Parse for a gateway. Only the fields that a gateway needs are set.

@@ -73,7 +73,8 @@ func (d *demotion) prepare(ctx context.Context, r cluster.Request) error {
 	}
 	slices.Sort(names)
 	if !slices.Equal(names, o.Formed.Peers) { // the nodes with which the next cluster would be formed
-		return fmt.Errorf("a standby cluster consists of the nodes in PGQUORUM_PEERS: make that list exactly %s", cluster.JoinNames(names, ", "))
+		return fmt.Errorf("a standby cluster consists of the nodes in PGQUORUM_PEERS: make that list exactly %s, and recreate each node, as with docker compose up -d",
+			cluster.JoinNames(names, ", "))
 	}
 	if err := follow.CheckDemotion(ctx, o.Config.Follow.Reveal(), s, r.MayLose); err != nil || s.Primary() != o.Agent.Self {
 		return err

@@ -78,6 +78,7 @@ func TestChanges(t *testing.T) {
 		"it gets its first value":       {[]string{`"PGQUORUM_DRAIN": null`, `"PGQUORUM_DRAIN": ""`}, restart, "variables"},
 		"a gateway's variable":          {[]string{`"10s"`, `"20s"`}, restart, restart},
 		"its file":                      {added("PGQUORUM_GATEWAY_KEY_FILE"), restart, restart},
+		"the nodes' secret":             {added("PGQUORUM_SECRET"), restart, restart},
 		"its certificate":               {added("PGQUORUM_GATEWAY_TLS_CERT_FILE"), restart, restart},
 		"the names in the nodes' one":   {added("PGQUORUM_CERT_NAMES"), restart, restart},
 		"the key for pgquorum dump":     {added("PGQUORUM_BACKUP_KEY"), restart, restart},
