@@ -15,6 +15,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/data/unlogged"
 )
 
@@ -29,7 +30,7 @@ type unloggedCopies struct {
 	n     *node
 	stage *unlogged.Stage
 
-	sender atomic.Pointer[cluster.Member] // as it was registered when it sent the copy; nil: the stage has none of another node
+	sender atomic.Pointer[cluster.Member] // as it was registered when it sent the copy; nil: there is none, or it can no longer resume
 }
 
 func (u *unloggedCopies) dial(peer cluster.Incarnation) unlogged.Dial {
@@ -102,6 +103,25 @@ func (u *unloggedCopies) receive(ctx context.Context, c *tls.Conn) {
 	u.sender.Store(primary)
 	if err := u.stage.Receive(c); err != nil {
 		u.n.log.Debug("the unlogged tables were not received", "err", err)
+		return
+	}
+	u.awaitElection(ctx, primary, state.Epoch().Epoch)
+}
+
+// electionWait is how long after a copy its sender is expected to resign.
+const electionWait = 10 * time.Second
+
+// awaitElection stops suspecting a sender whose epoch ends before it has restarted. An upgrade's election is long, and the
+// restart of the old primary is one way in which it fails.
+func (u *unloggedCopies) awaitElection(ctx context.Context, sender *cluster.Member, e cluster.Epoch) {
+	ctx, cancel := context.WithTimeout(ctx, electionWait)
+	defer cancel()
+	err := poll.Until(ctx, agent.Beat, func() (bool, error) {
+		state := u.n.fsm.State()
+		return state.Phase == cluster.PhaseElecting || state.Epoch().Epoch > e, nil
+	})
+	if err == nil && !u.senderHasRestarted() {
+		u.sender.CompareAndSwap(sender, nil)
 	}
 }
 

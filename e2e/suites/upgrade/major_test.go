@@ -115,6 +115,38 @@ func awaitPgUpgrade(tc *harness.Cluster) (p string, ended chan error) {
 	return p, ended
 }
 
+// TestUpgradeKeepsUnlogged: after a failed upgrade a standby has their copy, and after a successful one the old primary has its
+// own files (PROTOCOL 10.11.b, 10.11.e).
+func TestUpgradeKeepsUnlogged(t *testing.T) {
+	needs.Declare(t, needs.Long, needs.Root)
+	tc := harness.StartCluster(t, harness.Options{Image: harness.ImageOf(t, "15")})
+	for _, n := range tc.Nodes() {
+		tc.MustExec(n, "pgquorum kit")
+	}
+	tc.Must(tc.WithImage(harness.ImageOf(t, "18")).Up(tc.Ctx, tc.Nodes()...))
+	tc.AwaitRedundancy()
+	const fill = "INSERT INTO carts (p) SELECT point(g, g) FROM generate_series(1, 5000) g"
+	tc.MustSQL(tc.PrimaryNode(), "CREATE UNLOGGED TABLE carts (i serial PRIMARY KEY, p point); CREATE INDEX ON carts USING gist (p); "+fill)
+	check := func(major, rows string) {
+		tc.AwaitRedundancy()
+		tc.CheckMajorVersion(major)
+		tc.MustSQL(tc.PrimaryNode(), fill)
+		if got, err := tc.SQL(tc.Ctx, tc.PrimaryNode(), "SELECT count(*) FROM carts"); err != nil || got != rows {
+			t.Fatalf("Postgres %s has %s rows, want %s: %v", major, got, rows, err)
+		}
+	}
+
+	primary, ended := awaitPgUpgrade(tc)
+	tc.Must(tc.ContainerOf(primary).KillInit(tc.Ctx))
+	if <-ended == nil {
+		t.Fatal("the upgrade reported success")
+	}
+	check("15", "10000")
+
+	tc.RunUpgrade("")
+	check("18", "15000")
+}
+
 // TestLostInUpgrade kills the standby that is the raft leader, which loses its report. The other two accept writes, on
 // the old data.
 func TestLostInUpgrade(t *testing.T) {
