@@ -34,6 +34,9 @@ func ManagedInPlace(p ManagedParams, keepWAL uint64) string {
 	if p.Recovery { // after a restore or an upgrade, or in a standby cluster
 		lines = slices.Concat(lines, recoverySettings(p), [][2]string{{"hot_standby", "on"}, {"wal_retrieve_retry_interval", "10ms"}})
 	}
+	if p.RecoveryEnd != "" && !p.Recovery { // the settings of a primary are in force before the promotion runs it
+		lines = append(lines, [2]string{"recovery_end_command", p.RecoveryEnd})
+	}
 	for _, name := range slices.Sorted(maps.Keys(p.Limits)) {
 		if p.Recovery && LimitAlone(p.Version, name, p.User[name]) < p.Limits[name] {
 			lines = append(lines, [2]string{name, strconv.Itoa(p.Limits[name])})
