@@ -91,6 +91,9 @@ func Promote(ctx context.Context, p Params) (Result, error) {
 	}
 	// With archiving on, Postgres would rename the old timeline's last segment to .partial (PROTOCOL 12.13.c).
 	_ = walarchive.PreventPartialRename(p.PGDATA, p.Elected) // a failure must not block the promotion
+	if err := ctx.Err(); err != nil {                        // a standby may run here by now, and would obey the file
+		return res, fmt.Errorf("promote to timeline %d: %w", p.Timeline, err)
+	}
 	// This is what pg_ctl promote does, without the start of a program and its slow polling.
 	if err := os.WriteFile(filepath.Join(p.PGDATA, "promote"), nil, 0o600); err != nil {
 		return res, fmt.Errorf("write promotion signal: %w", err)
