@@ -127,10 +127,16 @@ func (u *unloggedCopies) awaitElection(ctx context.Context, sender *cluster.Memb
 
 // dropIfObsolete precedes every task.
 func (u *unloggedCopies) dropIfObsolete(t agent.Task) {
-	if u == nil || !u.isObsoleteAt(t) {
+	if u == nil {
 		return
 	}
-	u.sender.Store(nil)
+	isObsolete := u.isObsoleteAt(t)
+	if isObsolete || t.Kind == agent.TaskPromote { // the sender's later restarts say nothing about a later copy, which may be our own
+		u.sender.Store(nil)
+	}
+	if !isObsolete {
+		return
+	}
 	if err := u.stage.Drop(); err != nil { // as it is without a data directory
 		u.n.log.Debug("no copy of unlogged tables was deleted", "err", err)
 	}
