@@ -95,7 +95,7 @@ func (m *Machine) killPostgres() {
 		m.handover.failOver(m, "postgres was killed during the switchover")
 	}
 	if m.tasks.inForeground(TaskCopyUnlogged) {
-		m.handover.onCopyEnded(m)
+		m.handover.onCopyFailed(m)
 	}
 	if displaced := m.tasks.foreground; displaced != nil { // its Done still comes, and is ignored
 		m.emit(Cancel{ID: displaced.ID})

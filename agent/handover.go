@@ -36,6 +36,7 @@ type handover struct {
 	undrained   bool          // open transactions have outlasted the drain
 	preparation preparation
 	copyTrial   CopyTrial
+	copyFailed  bool
 }
 
 type handoverPhase uint8

@@ -89,6 +89,9 @@ func (h *handover) result(m *Machine) (ok bool, msg string) {
 	case h.undrained:
 		msg += "; " + drainExpired
 	}
+	if h.copyFailed {
+		msg += "; the copy of the unlogged tables has failed, so they are probably empty: see the log of " + string(m.st.NameOf(m.opt.Self))
+	}
 	return true, msg
 }
 

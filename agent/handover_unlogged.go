@@ -115,6 +115,12 @@ func (h *handover) onCopyEnded(m *Machine) {
 	}
 }
 
+// onCopyFailed goes on without the copy. The successor empties the tables, and the gateways end the sessions that may miss rows.
+func (h *handover) onCopyFailed(m *Machine) {
+	h.copyFailed = true
+	h.onCopyEnded(m)
+}
+
 // watchCopy ends a shutdown or a copy for which clients should wait no longer.
 func (h *handover) watchCopy(m *Machine) {
 	if h.phase != handoverStopping {

@@ -59,6 +59,9 @@ func TestResignationFollowsCopy(t *testing.T) {
 		if down := l.m.node.down; down == nil || down.Cause != cluster.CauseSwitchover || down.Target != 2 {
 			t.Errorf("after %v, the resignation is %+v", failure, down)
 		}
+		if l.m.handover.copyFailed != (failure != nil) {
+			t.Errorf("after %v, the operator is told of a failure: %t", failure, l.m.handover.copyFailed)
+		}
 	}
 }
 

@@ -281,8 +281,8 @@ func (m *Machine) onForegroundFailed(t *runningTask, e Done) {
 		m.onRewindFailed(t, e.Err)
 	case TaskSwitchover, TaskCheckpoint:
 		m.handover.onTaskFailed(m, e.Err)
-	case TaskCopyUnlogged: // the successor empties the tables, and the gateways end the sessions that may miss rows
-		m.handover.onCopyEnded(m)
+	case TaskCopyUnlogged:
+		m.handover.onCopyFailed(m)
 	case TaskUpgrade:
 		m.onUpgradeTaskFailed(e)
 	case TaskInstall:

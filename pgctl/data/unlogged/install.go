@@ -3,6 +3,7 @@
 package unlogged
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,7 +59,7 @@ func (s *Stage) InstallDuring(ctx context.Context, elected cluster.Position, pro
 		promote()
 		return out
 	}
-	if err := s.makeReady(o, elected); err != nil {
+	if err := s.makeReady(ctx, o, elected); err != nil {
 		promote()
 		return Outcome{Err: err}
 	}
@@ -76,7 +77,7 @@ func (s *Stage) InstallDuring(ctx context.Context, elected cluster.Position, pro
 }
 
 // makeReady does all that can fail without harm to the promotion.
-func (s *Stage) makeReady(o *offer, elected cluster.Position) error {
+func (s *Stage) makeReady(ctx context.Context, o *offer, elected cluster.Position) error {
 	control, err := wal.ReadControl(s.DataDir)
 	if err != nil {
 		return err
@@ -84,16 +85,26 @@ func (s *Stage) makeReady(o *offer, elected cluster.Position) error {
 	if o.Origin != (origin{control.SystemID, elected}) {
 		return fmt.Errorf("they are from the shutdown at %s, and this node was elected at %s", o.Origin.End, elected)
 	}
-	format, err := pages.Open(s.DataDir)
-	if err != nil {
-		return err
-	}
-	for _, f := range o.Files {
-		if err := format.ResetFakeLSNs(s.staged(f.Path)); err != nil {
+	if o.isLinked { // until the start in recovery, they were also PostgreSQL's files
+		if err := s.resetFakeLSNs(ctx, o.Files); err != nil {
 			return err
 		}
 	}
 	return os.NewSyscallError("mkfifo", syscall.Mkfifo(s.Pipe, 0o600))
+}
+
+// resetFakeLSNs reads every page of the staged indexes.
+func (s *Stage) resetFakeLSNs(ctx context.Context, files []file) error {
+	format, err := pages.Open(s.DataDir)
+	if err != nil {
+		return err
+	}
+	for _, f := range files {
+		if err := cmp.Or(format.ResetFakeLSNs(s.staged(f.Path)), ctx.Err()); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (s *Stage) installWhenAwaited(ctx context.Context, o *offer) error {

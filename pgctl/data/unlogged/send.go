@@ -31,6 +31,8 @@ type offer struct {
 	ID     uint64           `json:"id"`     // identifies the contents to the gateways (PROTOCOL 16.13.a); zero: not known
 	Files  []file           `json:"files"`
 	Needs  map[string]int64 `json:"needs"` // bytes in each database directory; in a trial, those of the real copy
+
+	isLinked bool // the files are this node's own
 }
 
 // origin is the shutdown that has left the files.
@@ -146,7 +148,7 @@ func Try(ctx context.Context, dial Dial, dataDir string) (Cost, error) {
 	return cost, nil
 }
 
-// timeSample takes a sample that is accepted, and does not arrive in time, for one that has just made it.
+// timeSample judges a sample that is accepted, and does not arrive in time, by the part that was sent.
 func timeSample(ctx context.Context, dial Dial, o offer) (time.Duration, error) {
 	limited, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -157,10 +159,14 @@ func timeSample(ctx context.Context, dial Dial, o offer) (time.Duration, error) 
 		acceptedAt = time.Now()
 		limit.Reset(sampleLimit)
 	}
-	noise := io.NopCloser(rand.NewChaCha8([32]byte{})) // a file system may compress
-	err := transfer(limited, dial, o, accepted, func(file) (io.ReadCloser, error) { return noise, nil })
+	var size int64
+	for _, f := range o.Files {
+		size += f.Size
+	}
+	noise := &io.LimitedReader{R: rand.NewChaCha8([32]byte{}), N: size} // a file system may compress
+	err := transfer(limited, dial, o, accepted, func(file) (io.ReadCloser, error) { return io.NopCloser(noise), nil })
 	if isLate := !acceptedAt.IsZero() && limited.Err() != nil && ctx.Err() == nil; isLate {
-		return sampleLimit, nil
+		return time.Duration(float64(sampleLimit) * float64(max(size, 1)) / float64(max(size-noise.N, 1))), nil
 	}
 	return time.Since(acceptedAt), err
 }

@@ -4,6 +4,7 @@ package unlogged
 
 import (
 	"bufio"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -100,6 +101,10 @@ func (s *Stage) receive(c net.Conn) error {
 			return fmt.Errorf("receive %s: %w", f.Path, err)
 		}
 	}
+	// This is part of the copy's time, and of its estimate, because a promotion has only seconds (PROTOCOL 5.1.f).
+	if err := s.resetFakeLSNs(context.Background(), o.Files); err != nil {
+		return err
+	}
 	if o.Origin == (origin{}) {
 		return nil
 	}
@@ -190,7 +195,7 @@ func (s *Stage) KeepOwn() error {
 	if err != nil || len(o.Files) == 0 {
 		return err
 	}
-	o.Origin = at
+	o.Origin, o.isLinked = at, true
 	s.interrupt()
 	s.mu.Lock()
 	defer s.mu.Unlock()
