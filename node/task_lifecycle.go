@@ -131,9 +131,8 @@ func (s *localServer) stopForSwitchover(ctx context.Context, t agent.Task) (agen
 	spec := pgctl.StopSpec{KeepSlots: t.Slots, Unawaited: t.Unawaited, Timeout: max(t.Shutdown, 2*time.Second), Idle: t.Idle, Longest: t.Longest, Consumers: t.Consumers}
 	// A shutdown waits for each session's exit, so with many sessions Postgres is suspended, and killed if all are idle
 	// and the successor has all WAL (PROTOCOL 10.1.i). Without that proof it has to run again. The watchdog process
-	// continues it, because it does so only while the primary's lease lasts. Unlogged relations need the shutdown.
-	dataDir := s.n.opt.Postgres.DataDir
-	if dog := s.n.watchdog.Load(); dog != nil && t.KillIfIdle && !pages.MayHaveUnlogged(dataDir) {
+	// continues it, because it does so only while the primary's lease lasts.
+	if dog := s.n.watchdog.Load(); dog != nil && t.KillIfIdle {
 		spec.IdleSessions, spec.Continue = manySessions, dog.Continue
 	}
 	spec.HoldersLast = t.HoldersLast
@@ -153,7 +152,7 @@ func (s *localServer) stopForSwitchover(ctx context.Context, t agent.Task) (agen
 		return s.inspect(ctx)
 	}
 	r := agent.Result{Known: true, Position: end, DiskTL: end.Timeline, Orderly: stopped.HoldersLast == t.HoldersLast}
-	r.Unlogged = stopped.Clean && pages.MayHaveUnlogged(dataDir)
+	r.Unlogged = stopped.Clean && pages.MayHaveUnlogged(s.n.opt.Postgres.DataDir)
 	r.HighestTL, err = s.pg.HighestTimeline()
 	return r, err
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/internal/procfs"
 	"github.com/pgquorum/pgquorum/pgformat/conf"
+	"github.com/pgquorum/pgquorum/pgformat/pages"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
@@ -85,6 +86,9 @@ func stopIfIdle(ctx context.Context, p *Postgres, s *server, sender int, spec St
 func (i *idleStop) prove(ctx context.Context, suspension time.Duration) (sent cluster.LSN, err error) {
 	if err := i.checkIdle(ctx); err != nil {
 		return 0, err
+	}
+	if pages.MayHaveUnlogged(i.server.dataDir) {
+		return 0, errors.New("unlogged tables need the shutdown")
 	}
 	positions := fmt.Sprintf("SELECT pg_current_wal_insert_lsn(), pg_current_wal_flush_lsn(), flush_lsn FROM pg_stat_get_wal_senders() WHERE pid = %d", i.sender)
 	if _, err := i.lastRow(ctx, positions+"; CHECKPOINT; SELECT"); err != nil { // loads the caches, and flushes asynchronous commits

@@ -30,8 +30,11 @@ const (
 // BranchPoint returns where Branch would leave the present timeline. ok is false unless the data is that of a primary which
 // was shut down cleanly, and whose WAL can be read and ends there.
 func BranchPoint(pgdata string) (at cluster.Position, ok bool) {
+	if c, err := ReadControl(pgdata); err != nil || c.State != StateShutDown || c.wasReset { // after a crash, the WAL is long
+		return at, false
+	}
 	end, c, err := EndOfDirectory(pgdata)
-	if err != nil || c.State != StateShutDown || c.wasReset {
+	if err != nil {
 		return at, false
 	}
 	r, checkpoint, err := readShutdown(pgdata, c)
