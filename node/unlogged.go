@@ -90,7 +90,7 @@ func (u *unloggedCopies) send(ctx context.Context, receivers []cluster.Incarnati
 
 // receive serves a connection, if it is the primary's. The sender reports any failure.
 func (u *unloggedCopies) receive(ctx context.Context, c *tls.Conn) {
-	defer c.Close()
+	defer func() { _ = c.Close() }()
 	state := u.n.fsm.State()
 	if state == nil {
 		return

@@ -154,18 +154,10 @@ func (p *Postgres) prepareStart(spec StartSpec) error {
 	if err := durable.Remove(stale...); err != nil {
 		return err
 	}
-	if spec.Recovery && !fsinfo.HasEntry(p.dataFile("standby.signal")) {
-		if err := p.writer.save(p.dataFile("standby.signal"), nil); err != nil {
-			return err
-		}
-	}
 	if spec.Recovery {
-		if err := p.stale.MarkReplayed(); err != nil {
+		if err := p.prepareRecovery(spec.Elected); err != nil {
 			return err
 		}
-	}
-	if spec.Elected && spec.Recovery {
-		p.keepOwnUnlogged()
 	}
 	if spec.Elected { // if no node has sound data, one whose WAL was reset is elected
 		if err := wal.AllowRecovery(p.opt.DataDir); err != nil {
@@ -197,6 +189,22 @@ func (p *Postgres) prepareStart(spec StartSpec) error {
 	}
 	// Recovery stops looking for newer timelines at the first number without a history file. Stubs fill those gaps.
 	return errors.Join(p.prepareTablespaces(spec.Recovery), p.dir.SetStubs())
+}
+
+// prepareRecovery precedes a start as a standby.
+func (p *Postgres) prepareRecovery(isElected bool) error {
+	if !fsinfo.HasEntry(p.dataFile("standby.signal")) {
+		if err := p.writer.save(p.dataFile("standby.signal"), nil); err != nil {
+			return err
+		}
+	}
+	if err := p.stale.MarkReplayed(); err != nil {
+		return err
+	}
+	if isElected {
+		p.keepOwnUnlogged()
+	}
+	return nil
 }
 
 func (p *Postgres) spawnPostmaster(s *server) (*proc.Child, error) {

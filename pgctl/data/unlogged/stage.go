@@ -189,7 +189,7 @@ func (s *Stage) hold(o offer) error {
 func (s *Stage) KeepOwn() error {
 	at, err := shutdownOf(s.DataDir)
 	if err != nil {
-		return nil //nolint:nilerr // there is nothing to keep
+		return nil // there is nothing to keep
 	}
 	o, err := survey(s.DataDir)
 	if err != nil || len(o.Files) == 0 {
