@@ -153,7 +153,7 @@ func describeLoss(h status.Change) string {
 	case h.Before == "" || h.Why == "":
 		return ""
 	}
-	return "nothing that was acknowledged, unless a client did not wait for a standby (by a lower synchronous_commit, or a cancelled COMMIT)"
+	return "nothing that was acknowledged, unless a client did not wait for a standby (by a lower synchronous_commit, an unlogged table, or a cancelled COMMIT)"
 }
 
 // describeOutageLoss is describeLoss for the whole outage that a change ended. An earlier primary may have lost commits

@@ -65,7 +65,8 @@ before    pg1
 why       pg1 was running, but did not answer its clients
 outage    since 2026-12-23 03:05:11 (UTC): this primary never accepted clients
 lost      nothing that was acknowledged, unless a client did not wait for a
-          standby (by a lower synchronous_commit, or a cancelled COMMIT)
+          standby (by a lower synchronous_commit, an unlogged table, or a
+          cancelled COMMIT)
 
 The steps are no longer available: only those of recent changes are kept.
 `},
