@@ -64,6 +64,7 @@ func (h *handover) acceptsCopyTrial(m *Machine, trial CopyTrial) bool {
 	switch {
 	case trial.Obstacle != "":
 		why = "the unlogged tables cannot be copied to " + target + ": " + trial.Obstacle
+		remedy = ". Mend that, or name another target"
 	case trial.Takes > h.allowedCopy(m):
 		why = fmt.Sprintf("copying the unlogged tables (%s) to %s would pause writes for about %.0f s",
 			bytesize.Format(trial.Bytes), target, trial.Takes.Seconds())

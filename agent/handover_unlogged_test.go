@@ -29,7 +29,7 @@ func TestSwitchoverSaysWhatCopyCosts(t *testing.T) {
 		mayPause bool
 	}{
 		"to b would pause writes for about 30 s. To accept that, run pgquorum switchover --may-pause. To": {trial: CopyTrial{Bytes: 3e9, Takes: 30 * time.Second}},
-		"cannot be copied to b: no space. To have them emptied":                                           {trial: CopyTrial{Obstacle: "no space"}, mayPause: true},
+		"cannot be copied to b: no space. Mend that, or name another target. To have them emptied":        {trial: CopyTrial{Obstacle: "no space"}, mayPause: true},
 	} {
 		l := newPrimary(t)
 		l.observeSenders(2)
