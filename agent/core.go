@@ -70,7 +70,7 @@ func (c *core) otherServes() bool {
 
 // anyMember reports whether a peer that is a member satisfies is. That is also called for peers without a status.
 func (c *core) anyMember(is func(*peer) bool) bool {
-	return slices.ContainsFunc(c.peers, func(p *peer) bool { return is(p) && c.st.Member(p.inc) != nil })
+	return slices.ContainsFunc(c.peers, func(p *peer) bool { return c.st.Member(p.inc) != nil && is(p) })
 }
 
 // presentDataNodes returns the other members that have a PostgreSQL, and have been heard lately.
