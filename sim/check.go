@@ -170,7 +170,9 @@ func (c *checker) checkElection(l *container, old, s *cluster.State, e cluster.E
 		if r.Known && r.Position.Compare(best) > 0 {
 			best = r.Position
 		}
-		if sent := c.reported[r.Inc]; sent.epoch == e.Epoch && sent.pos.Compare(offered) > 0 {
+	}
+	for _, sent := range c.reported { // a donor that has restarted is not among the reports at all
+		if sent.epoch == e.Epoch && sent.pos.Compare(offered) > 0 {
 			offered = sent.pos
 		}
 	}
