@@ -443,9 +443,11 @@ func TestContractNewSubscription(t *testing.T) {
 			} else {
 				statement = script
 			}
-			raises := f.raises.Load()
 			f.raiseFails.Store(true)
 			created := begin(ctx, conn, statement)
+			// The statement's warning flushes the result of an earlier one, so the node may be asked before the commit.
+			pgtest.Wait(t, "the commit", testTimeout, func() bool { return len(created) > 0 || f.one("select count(*) from pg_subscription") == "1" })
+			raises := f.raises.Load()
 			pgtest.Wait(t, "the node is asked twice", testTimeout, func() bool { return len(created) > 0 || f.raises.Load() > raises+1 })
 			if got := f.one("select subsynccommit from pg_subscription"); got != want || len(created) > 0 {
 				t.Errorf("%s: has %q, and %d answers before the node's", script, got, len(created))
