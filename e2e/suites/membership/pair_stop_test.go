@@ -5,13 +5,11 @@
 package membership
 
 import (
-	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/e2e/ledger"
 	"github.com/pgquorum/pgquorum/e2e/stack"
 	"github.com/pgquorum/pgquorum/tools/needs"
 )
@@ -20,18 +18,8 @@ import (
 // (PROTOCOL 3.4.a).
 func TestPairStops(t *testing.T) {
 	needs.Declare(t, needs.Long)
-	root := t.TempDir()
-	compose := filepath.Join(root, "compose")
-	tc := harness.NewClusterFromCopy(t, root, filepath.Join(compose, "witness.yml"))
-	page := harness.NewDocShell(t, tc.Environ())
-	page.Dir = compose
-	page.Run("install-start")
-	tc.AwaitRedundancy()
-	address, err := tc.Address()
-	tc.Must(err)
-	tc.Ledger, err = ledger.Start(tc.Ctx, ledger.Options{DSN: address})
-	tc.Must(err)
-	tc.WaitForWrite()
+	tc, _ := startWithWitness(t)
+	writeThroughGateway(tc)
 
 	primary := tc.PrimaryNode()
 	standby := map[string]string{"pg1": "pg2", "pg2": "pg1"}[primary]

@@ -23,10 +23,9 @@ import (
 // witnessLimit is the memory of a witness, in kB.
 const witnessLimit = 30 << 10
 
-// TestMembers follows docs/guides/install.md while clients write: of two data nodes and a witness, each is lost in
-// turn.
-func TestMembers(t *testing.T) {
-	needs.Declare(t, needs.Long)
+// startWithWitness starts two data nodes and a witness as docs/guides/install.md does, in a copy of the compose files.
+func startWithWitness(t *testing.T) (*harness.Cluster, *harness.DocShell) {
+	t.Helper()
 	root := t.TempDir()
 	compose := filepath.Join(root, "compose")
 	tc := harness.NewClusterFromCopy(t, root, filepath.Join(compose, "witness.yml"))
@@ -34,13 +33,26 @@ func TestMembers(t *testing.T) {
 	page.Dir = compose
 	page.Run("install-start")
 	tc.AwaitRedundancy()
-	checkWitnessFootprint(tc, "pg3", 1)
+	return tc, page
+}
 
+func writeThroughGateway(tc *harness.Cluster) {
+	tc.T.Helper()
 	address, err := tc.Address()
 	tc.Must(err)
 	tc.Ledger, err = ledger.Start(tc.Ctx, ledger.Options{DSN: address})
 	tc.Must(err)
 	tc.WaitForWrite()
+}
+
+// TestMembers follows docs/guides/install.md while clients write: of two data nodes and a witness, each is lost in
+// turn.
+func TestMembers(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	tc, page := startWithWitness(t)
+	checkWitnessFootprint(tc, "pg3", 1)
+
+	writeThroughGateway(tc)
 
 	killAndMeasureOutage(tc, "pg3")
 	restartAndVerify(tc, "pg3")
@@ -53,7 +65,7 @@ func TestMembers(t *testing.T) {
 	}
 	restartAndVerify(tc, primary)
 
-	tc.Must(runWitnessOnGatewayImage(tc, compose))
+	tc.Must(runWitnessOnGatewayImage(tc, page.Dir))
 	restartAndVerify(tc, "pg3")
 	checkWitnessFootprint(tc, "pg3", 2)
 	itself, err := tc.NodeDSN("pg3")
