@@ -61,6 +61,7 @@ type swapper struct {
 	backups    backups // zero without --backup, even if an earlier run had it
 	// refreshes: the deploy script runs init on the host itself, perhaps on one that has only the database's part of the project.
 	refreshes bool
+	program   string // the path of this one
 }
 
 // changes are what a run does, in this order.
@@ -76,7 +77,7 @@ func swapIn(podman bool, args command.Args, c Container, stdout io.Writer) (err 
 	if podman && args.Given(command.Hosts) {
 		return fmt.Errorf("--from with --hosts needs Docker, as its script %s does: for Podman, see docs/guides/install.md", swap.DeployFile)
 	}
-	s := swapper{refreshes: args.Bool(command.Refresh)}
+	s := swapper{refreshes: args.Bool(command.Refresh), program: c.Program}
 	if s.view, err = newView(args.Text(command.Dir), args.List(command.From), c.MountTable); err != nil {
 		return err
 	}
@@ -175,7 +176,7 @@ func (s *swapper) plan(args command.Args, c Container) (planned changes, err err
 	if err != nil {
 		return planned, err
 	}
-	program, err := os.ReadFile(c.Program)
+	program, err := os.ReadFile(s.program)
 	if err != nil {
 		return planned, err
 	}

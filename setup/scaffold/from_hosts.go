@@ -9,11 +9,14 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"net/netip"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster/command"
+	"github.com/pgquorum/pgquorum/internal/shellword"
 	"github.com/pgquorum/pgquorum/internal/textfile"
 	"github.com/pgquorum/pgquorum/setup/swap"
 )
@@ -35,6 +38,9 @@ func (s *swapper) chooseMachines(args command.Args, restore restoreRequest) erro
 		return errors.New("an earlier --restore has not been carried out yet: run docker compose up -d and wait for the data, or add --restore off")
 	case args.Given(command.Hosts):
 		machines, err := s.nameMachines(args)
+		if err != nil && s.refreshes { // init's help is not that of deploy
+			return fmt.Errorf("--hosts: %w", err)
+		}
 		if err != nil {
 			return fmt.Errorf("--hosts: %w (%w)", err, ErrUsage)
 		}
@@ -59,7 +65,33 @@ func (s *swapper) nameMachines(args command.Args) (machines []swap.Machine, err 
 	if args.Given(command.Witness) {
 		hosts.Witness = new(args.Bool(command.Witness))
 	}
-	return s.target.NameMachines(hosts, s.runningMachines())
+	running := s.runningMachines()
+	if s.refreshes && swap.ChangesSeveral(running, hosts.Addresses) {
+		return nil, s.severalChanges(running, hosts.Addresses)
+	}
+	return s.target.NameMachines(hosts, running)
+}
+
+// severalChanges refuses what is most likely a typo, since deploy acts on its list unseen. init shows its plan first.
+func (s *swapper) severalChanges(running []swap.Machine, asked []netip.Addr) error {
+	var present []netip.Addr
+	for _, m := range running {
+		present = append(present, m.Address)
+	}
+	program, err := filepath.EvalSymlinks(s.program)
+	if err != nil {
+		return err
+	}
+	return fmt.Errorf("the machines are %s, and deploy changes one at a time: check the addresses. If several are lost, run this, and then %s:\n  %s",
+		joinAddresses(present), shellword.Quote(s.path(swap.DeployFile)), s.target.InitCommand(program, "--hosts", joinAddresses(asked)))
+}
+
+func joinAddresses(addresses []netip.Addr) string {
+	texts := make([]string, len(addresses))
+	for i, address := range addresses {
+		texts[i] = address.String()
+	}
+	return strings.Join(texts, ",")
 }
 
 // runningMachines returns those that have a node. The options may name others, which were never deployed.

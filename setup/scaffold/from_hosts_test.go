@@ -104,6 +104,31 @@ func TestHostsRefresh(t *testing.T) {
 	}
 }
 
+// TestHostsOfDeploy: the script passes its --hosts on, and may change one machine.
+func TestHostsOfDeploy(t *testing.T) {
+	p := newUserProject(t)
+	p.swap("--hosts 10.0.0.1,10.0.0.2,10.0.0.3,10.0.0.4,10.0.0.5")
+	p.deploy()
+	list := func(ends string) string { return "--hosts=10.0.0." + strings.ReplaceAll(ends, ",", ",10.0.0.") }
+	for ends, says := range map[string]string{
+		"1,2,3,6,7":     "one at a time",
+		"1,2,3":         "one at a time",
+		"1,2,3,6":       "pgquorum-db/program init --dir . --from compose.yml --service db --hosts '10.0.0.1,10.0.0.2,10.0.0.3,10.0.0.6'",
+		"1,2,3,4,5,6,7": "the machines are 10.0.0.1,10.0.0.2,10.0.0.3,10.0.0.4,10.0.0.5,",
+		"1,2,3,4,4":     "twice",
+		"1,2,3,4,600":   "not an IP address",
+	} {
+		p.refuses("--from compose.yml --refresh "+list(ends), says)
+	}
+	p.refuses("--from compose.yml --refresh --hosts=", "give 3 to")
+	// Each list is compared with what was deployed, so an interrupted change can be repeated, or taken back.
+	for ends, machine := range map[string]string{"6,2,3,4,5": "db1 10.0.0.6", "1,2,3,4,5,6": "db6 10.0.0.6", "1,2,4,5": "db4 10.0.0.4", "5,4,3,2,1": "db1 10.0.0.1"} {
+		for range 2 {
+			expectCounts(t, p.swap("--refresh " + list(ends))[manifest], map[string]int{"machine " + machine: 1, "\nmachine ": strings.Count(ends, ",") + 1})
+		}
+	}
+}
+
 func TestHostsRefuseRestoreOnAMember(t *testing.T) {
 	p := newUserProject(t)
 	p.swap(hostsFlag + " --backup /mnt/backups")

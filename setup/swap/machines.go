@@ -112,6 +112,17 @@ func (t Target) NameMachines(hosts Hosts, running []Machine) ([]Machine, error) 
 	return machines, nil
 }
 
+// ChangesSeveral reports whether the addresses do more to the running machines than replace, add or remove one.
+func ChangesSeveral(running []Machine, addresses []netip.Addr) bool {
+	kept := 0
+	for _, m := range running {
+		if slices.Contains(addresses, m.Address) {
+			kept++
+		}
+	}
+	return len(running) > 0 && max(len(running), len(addresses))-kept > 1
+}
+
 func (t Target) unusedName(machines []Machine) string {
 	for number := 1; ; number++ {
 		name := t.nodeName(number)

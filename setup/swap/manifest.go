@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/internal/shellword"
 	"github.com/pgquorum/pgquorum/setup/composefile"
 )
 
@@ -32,7 +33,7 @@ func (s spread) manifest() (string, error) {
 		l.addf("network %s", s.wayOut())
 	}
 	l = slices.Concat(l, s.composeFacts(), s.imageFacts(), files, s.partFacts(), s.dataFacts())
-	for _, word := range s.initArguments() {
+	for _, word := range s.initArguments("--refresh") {
 		l.addf("refresh %s", word)
 	}
 	if i := slices.IndexFunc(l, func(line string) bool { return strings.ContainsAny(line, "\r\n") }); i >= 0 {
@@ -112,15 +113,24 @@ func (s spread) dataFacts() (l lines) {
 }
 
 // initArguments repeat this run. The options that they leave out are remembered.
-func (s spread) initArguments() []string {
-	words := []string{"init", "--refresh"}
-	for _, file := range s.files.users() {
+func (t Target) initArguments(options ...string) []string {
+	words := append([]string{"init"}, options...)
+	for _, file := range t.files.users() {
 		words = append(words, "--from", file)
 	}
-	for _, file := range s.envFiles {
+	for _, file := range t.envFiles {
 		words = append(words, "--env-file", file)
 	}
-	return append(words, "--service", s.Service)
+	return append(words, "--service", t.Service)
+}
+
+// InitCommand repeats this run with further options. It is for a shell in the project's directory, whose Dir has the program.
+func (t Target) InitCommand(program string, options ...string) string {
+	words := slices.Concat([]string{path.Join(t.Dir, path.Base(program))}, t.initArguments("--dir", "."), options)
+	for i, word := range words {
+		words[i] = shellword.Quote(word)
+	}
+	return strings.Join(words, " ")
 }
 
 // isHostPath reports whether the source of a mount is a file or a directory, and not a volume.

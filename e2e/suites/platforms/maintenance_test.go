@@ -123,9 +123,7 @@ func (m maintenance) updateImage() {
 }
 
 func (m maintenance) updateProgram() {
-	for machine := range m.instances { // any of them may run init later
-		m.sh(machine, "docker tag "+m.pgquorum+" pgquorum:18")
-	}
+	m.sh(first, "docker tag "+m.pgquorum+" pgquorum:18")
 	m.run(first, m.block("spread-update"))
 	m.checkNodes("pgquorum version", `\+next\b`)
 }

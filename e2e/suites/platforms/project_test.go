@@ -51,9 +51,7 @@ func startProjectOn(t *testing.T, major string, images ...string) *project {
 	if major != "18" {
 		compose = []byte(strings.NewReplacer("postgres:18", "postgres:"+major, "/var/lib/postgresql", "/var/lib/postgresql/data").Replace(string(compose)))
 	}
-	for _, machine := range []string{first, second, third, fourth} {
-		p.sh(machine, "docker tag "+harness.Image()+" pgquorum:18")
-	}
+	p.buildOurImage(first)
 	// The other machines have the layers of the database's image, which spares the test a transfer, but not its name.
 	p.sh(first, "docker tag "+official+" postgres:"+major+"; mkdir -p feeds/'first start'; cd feeds\n"+
 		"echo DB_PASSWORD=hunter2 >.env; echo POSTGRES_USER=feeds >db.env; echo 'CREATE TABLE seed ()' >'first start'/seed.sql\n"+
@@ -61,6 +59,12 @@ func startProjectOn(t *testing.T, major string, images ...string) *project {
 	p.await(first, psql("INSERT INTO api_keys (user_id, token, description) SELECT id, '"+feedsKey+"', 'test' FROM users RETURNING token")+" | grep key")
 	p.addUser(first)
 	return p
+}
+
+// buildOurImage stands for the README's first step, which a user takes on one machine. The others do not know the image's name.
+func (p *project) buildOurImage(machine string) {
+	p.t.Helper()
+	p.sh(machine, "docker tag "+harness.Image()+" pgquorum:18")
 }
 
 func psql(statement string) string {

@@ -39,6 +39,7 @@ func TestSpreadAllLost(t *testing.T) {
 
 	p.run(fourth, "mkdir feeds; cd feeds; echo "+repository+" | base64 -d | tar xz; ls pgquorum-db; grep -c machine.yml compose.override.yml", `^README.md\ninit.json\n[1-9]`)
 	p.sh(fourth, "docker tag "+harness.OfficialImage(t, "18")+" postgres:18; cat >pgquorum-db/backup.env <<'END'\n"+keyFile+"END")
+	p.buildOurImage(fourth)
 	p.run(fourth, p.block("lost-host"), "Found ")
 	p.checkRows(fourth)
 	p.addUser(fourth)

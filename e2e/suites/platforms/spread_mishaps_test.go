@@ -13,6 +13,8 @@ import (
 
 const initLine = `docker run --rm -v "$PWD:/out" pgquorum:18 init --from compose.yml`
 
+const fourHosts = " --hosts 10.0.0.1,10.0.0.2,10.0.0.3,10.0.0.4"
+
 func initHosts(arguments string) string { return initLine + " --hosts " + arguments + " >/dev/null\n" }
 
 // TestSpreadInterrupted interrupts the first deploy at each of its steps, and an update. It also gives the nodes a bad variable, and adds
@@ -48,17 +50,22 @@ func TestSpreadInterrupted(t *testing.T) {
 	p.badVariable()
 
 	p.refusedAddress()
-	p.during("add a machine", p.machinesWithUsers(), func() { p.run(second, initHosts("10.0.0.1,10.0.0.2,10.0.0.3,10.0.0.4")+deployLine, "db4: started") })
+	p.during("add a machine", p.machinesWithUsers(), func() { p.run(second, deployLine+fourHosts, "db4: started") })
 	p.sh(second, nodeCommand+"status | grep '^primary *db4' || "+nodeCommand+"switchover db4") // the update may have chosen it already
 	p.during("remove a machine", p.machinesWithUsers(), func() {
-		p.run(second, initHosts("10.0.0.1,10.0.0.2,10.0.0.3")+deployLine, "removed db4", "stopped the node on 10.0.0.4")
+		p.run(second, deployLine+" --hosts 10.0.0.1,10.0.0.2,10.0.0.3", "removed db4", "stopped the node on 10.0.0.4")
 	})
 }
 
 // interruptAt ends the script and its connections as soon as it has printed a text.
 func (p *project) interruptAt(text string) {
 	p.t.Helper()
-	p.run(first, ": >~/log; PATH=~/bin:$PATH setsid "+deployLine+" >>~/log 2>&1 &\n"+
+	p.interrupt(first, deployLine, text)
+}
+
+func (p *project) interrupt(machine, command, text string) {
+	p.t.Helper()
+	p.run(machine, ": >~/log; PATH=~/bin:$PATH setsid "+command+" >>~/log 2>&1 &\n"+
 		"until grep -q '"+text+"' ~/log; do kill -0 $! && ! grep -q 'deploy stopped' ~/log || { cat ~/log; exit 1; }; sleep 0.05; done\n"+
 		"kill -TERM -$!; wait $! || echo code $?; cat ~/log", "code 130")
 }
@@ -77,7 +84,7 @@ func (p *project) refusedAddress() {
 	p.sh(second, "[ "+p.primary(second)+" = db2 ] || "+nodeCommand+"switchover db2")
 	p.sh(second, `docker compose exec -T db-node sh -c 'sed -i "`+narrow+`" $PGDATA/pg_hba.conf'; `+nodeCommand+"reload")
 	p.await(first, `docker compose exec -T db-node psql -XAtw -U feeds -c 'SELECT address FROM pg_hba_file_rules' | grep -x 10.0.0.0`)
-	p.run(second, initHosts("10.0.0.1,10.0.0.2,10.0.0.3,10.0.0.4")+failingDeploy, "no rule for clients from 10.0.0.4,", "before it changed any node")
+	p.run(second, "if "+deployLine+fourHosts+"; then exit 1; fi", "no rule for clients from 10.0.0.4,", "before it changed any node")
 	p.sh(second, nodeCommand+"hba add host all all 10.0.0.4/32 scram-sha-256")
 }
 

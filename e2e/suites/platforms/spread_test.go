@@ -49,7 +49,8 @@ func TestSpreadRelease(t *testing.T) {
 	p.cutPowerInTurn()
 
 	p.sh(second, "[ "+p.primary(second)+" = db1 ] || "+nodeCommand+"switchover db1")
-	replace := strings.Replace(p.block("spread-replace"), "10.0.0.1,10.0.0.2,10.0.0.4", "10.0.0.4,10.0.0.2,10.0.0.3", 1)
+	p.buildOurImage(second)
+	replace := strings.Replace(p.block("spread-replace-init"), "10.0.0.1,10.0.0.2,10.0.0.4", "10.0.0.4,10.0.0.2,10.0.0.3", 1)
 	p.during("replace the first machine", []string{second, third}, func() { p.run(second, replace, "db1: stopped the node on 10.0.0.1") })
 	p.run(first, failingDeploy, "files here may be outdated", "before it changed any node")
 	p.removeUser(first)
@@ -152,14 +153,41 @@ END`)
 	p.during("a gateway starts with its old program", []string{second}, func() { p.sh(second, "docker restart $(docker compose ps -q db)") })
 }
 
-// replaceLostMachine restarts nothing on the others.
+// refusesHosts tries wrong lists while the third machine is lost. None leaves a trace.
+func (p *project) refusesHosts(machine string) {
+	p.t.Helper()
+	files := p.sh(machine, describeFiles)
+	for arguments, says := range map[string]string{
+		"":                                    "(?s)db3: cannot log in.*deploy --hosts 10.0.0.1,10.0.0.2,NEW_ADDRESS",
+		"--hosts 10.0.0.1,10.0.0.2,10.0.0.9":  "db3: cannot log in with 'ssh 10.0.0.9'",
+		"--hosts 10.0.0.1,10.0.0.4,10.0.0.3":  "This machine has none of the addresses",
+		"--hosts 10.0.0.1,10.0.0.2,10.0.0.2":  "twice",
+		"--hosts 10.0.0.9,10.0.0.2,10.0.0.4":  "(?s)one at a time.*pgquorum-db/pgquorum-[0-9a-f]{8} init",
+		"--hosts 10.0.0.1,10.0.0.2,10.0.0.11": "10.0.0.11 has the files of db1",
+	} {
+		p.run(machine, "if "+deployLine+" "+arguments+"; then exit 1; fi", says, "before it changed any node")
+		if now := p.sh(machine, describeFiles); now != files {
+			p.t.Fatalf("the files were\n%s\nand are\n%s", files, now)
+		}
+	}
+}
+
+// replaceLostMachine does so on a survivor that has never had our image, and is interrupted once. It restarts nothing on the others.
 func (p *project) replaceLostMachine() {
 	p.t.Helper()
 	p.removeUser(third)
 	p.must(p.lab.PowerCut(p.ctx, third))
 	p.awaitUsers(first, second)
 	defer p.keepsRunning("db db-node", first, second)()
-	p.during("replace a lost machine", p.machinesWithUsers(), func() { p.run(first, p.block("spread-replace"), "db3: checking 10.0.0.4", "db3: started") })
+	p.sh(second, "! docker image inspect pgquorum:18")
+	p.asRoot(first, "ip address add 10.0.0.11/24 dev eth0")
+	p.refusesHosts(second)
+	replace := strings.TrimSpace(p.block("spread-replace"))
+	p.during("replace a lost machine", p.machinesWithUsers(), func() {
+		p.interrupt(second, replace, "db3: started")
+		p.run(second, replace, "db3: checking 10.0.0.4", "db3: up to date")
+	})
+	p.sh(first, "grep 10.0.0.4 pgquorum-db/init.json")
 	p.startApplication(fourth)
 	p.checkRows(fourth)
 	// No file of the others' containers has this address.

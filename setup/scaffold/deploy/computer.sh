@@ -43,7 +43,7 @@ nodes_that_are() {
 check_logins() {
 	for node in $nodes; do
 		remote "$node" true </dev/null || fail "$node: cannot log in with 'ssh $(address "$node")'." \
-			"Check that the machine is up. Its user, key and public address belong in ~/.ssh/config."
+			"Check that the machine is up. Its user, key and public address belong in ~/.ssh/config." "$(advise_on_absence "$node")"
 		on "$node" check_docker
 	done
 }
@@ -150,12 +150,14 @@ update_in_turn() {
 }
 
 begin_changes() {
+	if_refused=:
 	outcome="deploy stopped. The next run continues from here."
 	trap 'echo "A machine finishes the step that it has begun." >&2; exit 130' HUP INT TERM
 }
 
 finish() {
 	[ $? = 0 ] || echo "$outcome" >&2
+	"$if_refused" || :
 	for socket in "$work"/*; do
 		[ ! -S "$socket" ] || ssh -S "$socket" -O exit machine 2>/dev/null || :
 	done
@@ -163,11 +165,13 @@ finish() {
 }
 
 read_arguments() {
-	limit=300 command=deploy restart_gateways=''
+	limit=300 command=deploy restart_gateways='' hosts=''
 	while [ $# -gt 0 ]; do
 		case $1 in
 			--timeout=*) limit=${1#*=} ;;
 			--timeout) limit=${2:-} && shift ;;
+			--hosts=*) hosts=$1 ;;
+			--hosts) [ $# -gt 1 ] || fail "$usage"; hosts=--hosts=$2 && shift ;;
 			--restart-gateways) restart_gateways=yes ;;
 			--help | -h) echo "$usage" && exit ;;
 			*) command=$1 ;;
@@ -189,7 +193,7 @@ main() {
 	fi
 	read_arguments "$@"
 	CDPATH='' cd "$(dirname "$0")"
-	script=$PWD/${0##*/} lacking='' leftover='' heirs=''
+	script=$PWD/${0##*/} lacking='' leftover='' heirs='' if_refused=:
 	work=$(mktemp -d /tmp/deploy.XXXXXX) # the TMPDIR of macOS is too long for a socket
 	outcome="deploy stopped before it changed any node."
 	trap finish EXIT

@@ -91,7 +91,8 @@ print_addresses() {
 
 # -- On your computer.
 
-is_command() { [ "$1" = deploy ]; }
+is_command() { [ "$1$hosts" = deploy ]; }
+advise_on_absence() { echo "To put another machine in its place, see docs/guides/layouts.md."; }
 
 read_layout() {
 	nodes='' here=''

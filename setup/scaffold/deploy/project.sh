@@ -1,10 +1,11 @@
 # ---- The same layout, on the machine where you run deploy.
 
 usage='usage: deploy [--timeout SECONDS] [--restart-gateways]   install or update the database on all machines
+       deploy --hosts ADDRESS,ADDRESS,...                replace, add or remove one machine: list all that are to have a node
        deploy leave [--timeout SECONDS]                  go back to a single server, on the first machine
 SECONDS is how long to wait for each node (default 300). --restart-gateways also updates the gateways that could go on as they are.'
 
-is_command() { is_among "$1" deploy leave; }
+is_command() { [ "$1" = deploy ] || [ "$1$hosts" = leave ]; }
 
 read_layout() {
 	own=${PWD##*/}
@@ -34,10 +35,27 @@ read_manifest() {
 # refresh repeats init, which checks the compose file as it is now, and finds the files that it needs.
 refresh() {
 	[ "$(uname -s)" = Linux ] || fail "Run init and deploy on one of the machines, in the project's directory."
-	eval "$(quoted "./$(entry program)") $(quoted_entries refresh) --dir ." >/dev/null
+	if [ -n "$hosts" ]; then
+		cp "$own/init.json" "$work/init.json"
+		if_refused=take_back_hosts
+	fi
+	repeat_init ${hosts:+"$hosts"}
 	read_manifest
 	[ -z "$(entry compose-file)" ] || fail "Compose does not load $(entry override) yet. Put this line into .env, and deploy again:" \
 		"  COMPOSE_FILE=$(entry compose-file)"
+}
+
+repeat_init() { eval "$(quoted "./$(entry program)") $(quoted_entries refresh) --dir . $(quoted "$@")" >/dev/null; }
+
+# take_back_hosts keeps a refused list from the next run, and from git.
+take_back_hosts() {
+	! cmp -s "$work/init.json" "$own/init.json" || return 0
+	rewrite_file "$work/init.json" "$own/init.json" && repeat_init
+}
+
+advise_on_absence() {
+	list=$(for each in $nodes; do if [ "$each" = "$1" ]; then echo NEW_ADDRESS; else address "$each"; fi; done | paste -sd, -)
+	echo "To put another machine in its place, run: $own/deploy --hosts $list"
 }
 
 find_this_machine() {
@@ -45,7 +63,7 @@ find_this_machine() {
 	for here in $nodes; do
 		if echo "$addresses" | grep -qxF "$(address "$here")"; then return; fi
 	done
-	fail "This machine has none of the addresses of --hosts. Run init and deploy on one that has, in the project's directory."
+	fail "This machine has none of the addresses of --hosts. Run deploy on one that has, in the project's directory."
 }
 
 # print_layout gives the script on a machine the variables that read_layout has set.

@@ -74,12 +74,15 @@ remove_old_programs() {
 
 replaced_files() { whole_files; dropped_files; }
 
-# rewrite FROM FILE gives a shared file another text in one step, since it may have lines that exist nowhere else.
-rewrite() {
-	! cmp -s "$1/$2" "$dir/$2" || return 0
-	target=$(realpath "$dir/$2") || return
-	cp -p "$target" "$target.partial" && cat "$1/$2" >"$target.partial" && sync "$target.partial" && mv "$target.partial" "$target"
+# rewrite_file SOURCE FILE gives a file another text in one step, since it may have lines that exist nowhere else.
+rewrite_file() {
+	! cmp -s "$1" "$2" || return 0
+	target=$(realpath "$2") || return
+	cp -p "$target" "$target.partial" && cat "$1" >"$target.partial" && sync "$target.partial" && mv "$target.partial" "$target"
 }
+
+# rewrite FROM FILE does that to a shared file.
+rewrite() { rewrite_file "$1/$2" "$dir/$2"; }
 
 keep_present_files() { rm -rf "$state/undo"; }
 

@@ -144,8 +144,12 @@ check_place() {
 	done
 	deployed=$dir/$place/$own/deployed
 	if [ -f "$deployed" ] && ! grep -qF " $(address "$here") " "$deployed"; then
-		fail "$node: the last deploy did not include $(address "$here"), so the files here may be outdated. Run init and deploy on $(address "$node")."
+		fail "$node: the last deploy did not include $(address "$here"), so the files here may be outdated. Run deploy on $(address "$node")."
 	fi
+	for other in $(all_nodes | grep -vx "$node"); do
+		! grep -qsF "for the machine $(address "$other"). " "$dir/$machine_file" ||
+			fail "$node: $(address "$node") has the files of $other. It is a second address of $(address "$other"), or a copy of that machine. Give a new one."
+	done
 	is_witness "$node" || entry needs | while IFS= read -r path; do
 		[ -e "$(on_host "$path")" ] || fail "$node: the service needs $path, which deploy does not copy. Put it on the machine, with its owner and mode."
 	done
