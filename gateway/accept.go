@@ -51,6 +51,9 @@ const (
 
 // noServerMessage tells a client why it is rejected. It has not logged in, so details stay in the log.
 func (g *Gateway) noServerMessage(ctx context.Context, why string) string {
+	if ctx.Err() != nil { // the wait was cut short
+		return msgShuttingDown
+	}
 	switch why {
 	case reasonBlocked:
 		why += ", because of the nodes' pg_hba.conf or an old release: see the gateway's log"

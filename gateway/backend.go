@@ -7,6 +7,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"os"
 	"syscall"
 	"time"
 
@@ -28,6 +29,10 @@ type backend struct {
 	*pgsession.Server
 	to   Target
 	turn *turn // in which a session is restored there; nil: this is its first server
+
+	// answeredBytes is how much had been written when a message of the client last found nothing unanswered. Messages that are
+	// sent again leave it at zero, and so never count as unacknowledged. The session's lock guards it.
+	answeredBytes uint64
 }
 
 // pid returns the backend's process ID, or zero if the server has sent none.
@@ -52,6 +57,7 @@ func (cs *clientSession) attachBackend(ctx context.Context, b *backend) {
 	if stopped {
 		b.interrupt()
 	}
+	cs.g.clearances[cs.port].noteServer(time.Now())
 	if b.to.reads { // a standby, which then waits for its readers before it stops
 		cs.g.reportReader(b.to)
 	}
@@ -63,13 +69,11 @@ func (cs *clientSession) attachBackend(ctx context.Context, b *backend) {
 // to the client, and reconnects if statements can be retried.
 func (cs *clientSession) forwardBackend(ctx context.Context, b *backend) {
 	defer cs.recoverPanic()
-	// reset: the connection has ended with a TCP reset. hidden: the present long message answers a query of the
-	// gateway.
-	reset, hidden := false, false
+	hidden := false // the present long message answers a query of the gateway
 	for {
 		msgs, part, err := b.Next()
 		if err != nil {
-			reset = errors.Is(err, syscall.ECONNRESET)
+			cs.noteDelivery(b, err)
 			break
 		}
 		if part && hidden {
@@ -103,7 +107,21 @@ func (cs *clientSession) forwardBackend(ctx context.Context, b *backend) {
 		cs.stop()
 		return
 	}
-	cs.followVerdict(ctx, reset)
+	cs.followVerdict(ctx)
+}
+
+// noteDelivery records what the end of a server connection shows of the unanswered messages (PROTOCOL 16.17).
+func (cs *clientSession) noteDelivery(b *backend, end error) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if errors.Is(end, syscall.ECONNRESET) {
+		cs.state.MarkConnReset()
+	}
+	// Only interrupt sets a deadline, and it has ended all writes. A server that has closed the connection was not silent.
+	silent := errors.Is(end, os.ErrDeadlineExceeded) && cs.state.Waiting() && !cs.stopped
+	if silent && b.Wire().UnacknowledgedSince(b.answeredBytes) && cs.g.clearances[cs.port].grant(cs.silentSince, time.Now()) {
+		cs.state.MarkUnacknowledged()
+	}
 }
 
 // endMidMessage closes the connection without an error, which the client would read as the rest of a long message.
@@ -155,11 +173,8 @@ func (cs *clientSession) publishTransaction(open bool) {
 
 // followVerdict tells the client what the loss of its server means, and reconnects if that cannot wait for the client's
 // next message.
-func (cs *clientSession) followVerdict(ctx context.Context, reset bool) {
+func (cs *clientSession) followVerdict(ctx context.Context) {
 	cs.mu.Lock()
-	if reset {
-		cs.state.MarkConnReset()
-	}
 	if cs.state.Waiting() {
 		cs.routines.active(time.Now())
 	}

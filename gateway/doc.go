@@ -22,6 +22,7 @@
 //   - reconnect.go resumes it on the new primary, when its turn has come (turns.go), unless it may miss rows (unlogged.go).
 //     handoverlog.go knows which primaries have passed on all their WAL.
 //   - outcome.go and commitlookup.go answer a commit in doubt. nodecommits.go is the nodes' part.
+//     unacknowledged.go decides whether a statement that a silent machine has not acknowledged is a suspect of its crash.
 //   - spare.go logs in there beforehand: spareplan.go for a switchover, spareupkeep.go all the time. sparekeeper.go has the servers.
 //   - reader.go moves a session of the read port between servers, unless it holds a snapshot (snapshot.go).
 //     nodemoves.go is the nodes' part in spares and moves.

@@ -166,7 +166,7 @@ func (cs *clientSession) trackFrontend(b []byte) []byte {
 	cs.setMover(false)
 	cs.dropLockSpare()
 	if !cs.state.Waiting() {
-		cs.silentSince = time.Now()
+		cs.silentSince, cs.server.answeredBytes = time.Now(), cs.server.Wire().Written()
 	}
 	cs.noteExport(b) // whether a client of the read port exports snapshots
 	guarded := cs.guardsCommits()

@@ -88,7 +88,8 @@ type Gateway struct {
 
 	trustLostWarning sync.Once
 
-	authDelay authDelay
+	authDelay  authDelay
+	clearances [numPorts]clearances
 
 	mu            sync.Mutex
 	m             *Machine

@@ -45,7 +45,7 @@ func (cs *clientSession) reconnect(ctx context.Context, v pgsession.Verdict) {
 	}
 	cs.mu.Unlock()
 	if err != nil {
-		cs.failResume(err, checked)
+		cs.failResume(ctx, err, checked)
 	}
 	if err != nil || (checked && v.Again == nil) { // an error of ours changes the session, so it is restored again
 		if b != nil {
@@ -126,7 +126,7 @@ var errCancelled = errors.New("the client has cancelled meanwhile")
 const msgNotResumed = "the server has restarted, changed or become unreachable, and this session cannot be resumed: "
 
 // failResume ends a session that could not be resumed. undecided means that its verdict is still open.
-func (cs *clientSession) failResume(err error, undecided bool) {
+func (cs *clientSession) failResume(ctx context.Context, err error, undecided bool) {
 	defer cs.stop()
 	cs.g.opt.Log.Info("could not resume a session on the new primary", "reason", err.Error())
 	if cs.port == ToPrimary {
@@ -138,6 +138,8 @@ func (cs *clientSession) failResume(err error, undecided bool) {
 		code, why = "08007", why+": check whether your change was committed before you retry it"
 	case errors.Is(err, errCancelled):
 		code = codeQueryCanceled
+	case ctx.Err() != nil: // the wait for a server was cut short
+		why = msgShuttingDown
 	case errors.Is(err, rejectReason(reasonNoPrimary)):
 		code, why = codeCannotConnectNow, cs.g.noPrimaryMessage()
 	}

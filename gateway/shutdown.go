@@ -4,6 +4,8 @@ package gateway
 
 import "time"
 
+const msgShuttingDown = "the gateway is shutting down: connect again"
+
 // drain ends the session after its current transaction, because the gateway is shutting down (PROTOCOL 16.32).
 func (cs *clientSession) drain() {
 	time.AfterFunc(drainTimeout, func() { cs.dismiss(true) })
@@ -23,7 +25,7 @@ func (cs *clientSession) dismiss(late bool) {
 	// While a message is unanswered, the client would take an error for its failure. So it is only disconnected then.
 	tell := over && !cs.failed && !cs.stopped && !cs.busy && !cs.state.Waiting() && !cs.state.InDoubt()
 	cs.failed = cs.failed || tell
-	open, message := cs.state.InTransaction(), "the gateway is shutting down: connect again"
+	open, message := cs.state.InTransaction(), msgShuttingDown
 	cs.mu.Unlock()
 	if tell && open {
 		cs.g.opt.Log.Warn("rolling back a transaction to shut down", "address", cs.raw.RemoteAddr().String())

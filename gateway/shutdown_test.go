@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
 // TestShutdownWithBlockedClient: a client that sends and never reads does not block the gateway's shutdown.
@@ -132,4 +134,21 @@ func TestStopBeforeLogin(t *testing.T) {
 		waits.send(waits.client(), hello)
 	}
 	waits.shutDown()()
+}
+
+// TestShutdownWithoutPrimary: a statement that waits for a primary is told of the shutdown, and not of a time that has not passed.
+func TestShutdownWithoutPrimary(t *testing.T) {
+	l := newSessionLab(t, time.Hour, serverWithTransactions, answerQueries)
+	c := l.login()
+	query(c, "begin") // an idle session would be dismissed at once
+	readUntilReady(t, c)
+	l.b.publish(view.Service{Epoch: 2})
+	l.waitSession(func(cs *clientSession) bool { return cs.server == nil && !cs.busy })
+	query(c, "select 1")
+	l.waitSession(func(cs *clientSession) bool { return cs.queued })
+	go l.stop()
+	m, err := c.Frontend.Receive()
+	if e, isError := m.(*pgproto3.ErrorResponse); !isError || e.Code != "57P01" || e.Message != msgShuttingDown {
+		t.Errorf("the client gets %v, %v", m, err)
+	}
 }

@@ -43,6 +43,14 @@ func socketBelow(c net.Conn) *rawconn.Conn {
 	return nil
 }
 
+// Wire returns the TCP connection below all layers of TLS.
+func (c *Conn) Wire() *rawconn.Conn {
+	if raw, isPlain := c.Conn.(*rawconn.Conn); isPlain {
+		return raw
+	}
+	return c.socket
+}
+
 // Next waits for data, and returns all complete messages, or the first chunk of one that is longer than the buffer.
 // part is true for its later chunks. The bytes are valid until the next call.
 func (c *Conn) Next() (b []byte, part bool, err error) {

@@ -6,7 +6,8 @@ import "slices"
 
 // A statement can crash its server, as by exhausting memory. If the gateway sent it to the next one, or invited the
 // client to retry, it could bring down one node after another. So every unanswered statement that does work is a
-// suspect, unless the server has shut down in order, or provably never read it.
+// suspect, unless the server has shut down in order or provably never read it, or its machine has fallen silent without
+// acknowledging it.
 
 // minSegmentBytes is how many bytes fit into one TCP segment on any network, with TLS overhead.
 const minSegmentBytes = 1100
@@ -15,14 +16,19 @@ const minSegmentBytes = 1100
 type delivery uint8
 
 const (
-	deliveryUnknown  delivery = iota
-	deliveryReset             // the connection was reset without a response
-	deliveryAnswered          // at least in part
-	deliveryDropped           // in full, but the gateway has dropped the end of that
+	deliveryUnknown        delivery = iota
+	deliveryReset                   // the connection was reset without a response
+	deliveryUnacknowledged          // the server's machine has acknowledged none of them
+	deliveryAnswered                // at least in part
+	deliveryDropped                 // in full, but the gateway has dropped the end of that
 )
 
 // MarkConnReset records that the server connection ended with a TCP reset. Call it before the loss is judged.
 func (s *Session) MarkConnReset() { s.delivery = max(s.delivery, deliveryReset) }
+
+// MarkUnacknowledged records that the server's machine has acknowledged nothing that is unanswered. The server may have run it
+// all the same, so no outcome follows from that. Call it before the loss is judged.
+func (s *Session) MarkUnacknowledged() { s.delivery = max(s.delivery, deliveryUnacknowledged) }
 
 // MarkDropped records backend messages that the client will never get. Call it before the loss is judged.
 func (s *Session) MarkDropped(b []byte) {
@@ -39,6 +45,8 @@ func (s *Session) mayHaveCrashed() bool {
 	case s.pipe.next() == 0, s.delivery == deliveryDropped: // nothing is unanswered
 		return false
 	case s.lastFatal != nil && s.lastFatal[0] == 'E' && errorField(s.lastFatal[headerSize:], 'C') == "57P01": // an orderly shutdown
+		return false
+	case s.delivery == deliveryUnacknowledged:
 		return false
 	// The kernel sends a reset if the process exits with unread data. If all was sent in one segment, it has read none.
 	case s.delivery == deliveryReset && s.writes == 1 && s.written <= minSegmentBytes:

@@ -45,3 +45,23 @@ func TestCrash(t *testing.T) {
 		}
 	}
 }
+
+// TestUnacknowledged: a statement that was not acknowledged is no suspect, but may have run.
+func TestUnacknowledged(t *testing.T) {
+	const begun = "Q begin | > C | > Z T"
+	for _, c := range []struct{ name, script, toClient, again string }{
+		{"the first of a transaction", begun + " | Q insert", "", "Q insert"},
+		{"a later one", begun + " | Q insert | > C | > Z T | Q insert", "40001, ZE", ""},
+		{"COMMIT", begun + " | Q insert | > C | > Z T | Q commit", "08007, ZI", ""},
+		{"outside a transaction", "Q insert", "08007, ZI", ""},
+		{"in a session that ends", "Q listen a | > C | > Z I | " + begun + " | Q insert", "57P01", ""},
+		{"it was answered in part", begun + " | Q hog | > T", "57P02, ZE", ""},
+	} {
+		s := NewSession()
+		play(s, c.script)
+		s.MarkUnacknowledged()
+		if v := s.ServerLost(); summarize(v.Tell) != c.toClient || summarize(v.Again) != c.again {
+			t.Errorf("%s: the client gets %q, the next server %q", c.name, v.Tell, summarize(v.Again))
+		}
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"unsafe"
 
@@ -28,6 +29,8 @@ type Conn struct {
 	polls   bool    // see ReadArrived; guarded by in.mu
 	coming  int     // see Announce; guarded by out.mu
 	held    []byte  // what has come so far, in a gatherBuffer; guarded by out.mu
+
+	written atomic.Uint64 // bytes that the kernel has taken; changed only under out.mu
 }
 
 // transfer holds the arguments and results of one direction's call. A closure over them would be allocated each time.
@@ -153,10 +156,27 @@ func (c *Conn) Write(b []byte) (int, error) {
 	return max(0, len(b)-unsent), err
 }
 
+// Written returns how many bytes have been written so far.
+func (c *Conn) Written() uint64 { return c.written.Load() }
+
+// UnacknowledgedSince reports whether the peer has acknowledged no byte after the first n that were written. It waits for a
+// running Write.
+func (c *Conn) UnacknowledgedSince(n uint64) bool {
+	c.out.mu.Lock()
+	defer c.out.mu.Unlock()
+	unacknowledged := false
+	_ = c.sys.Control(func(fd uintptr) {
+		queued, err := unix.IoctlGetInt(int(fd), unix.SIOCOUTQ)
+		unacknowledged = err == nil && uint64(queued) >= c.Written()-n
+	})
+	return unacknowledged
+}
+
 func (c *Conn) write(b []byte) (int, error) {
 	c.out.b, c.out.n, c.out.errno = b, 0, 0
 	err := c.sys.Write(c.out.try)
 	c.out.b = nil
+	c.written.Add(uint64(c.out.n))
 	if err == nil && c.out.errno != 0 {
 		err = os.NewSyscallError("write", c.out.errno)
 	}
