@@ -24,6 +24,9 @@ func InPlace(environ []string) bool {
 	return on
 }
 
+// Pasted reports whether the container is that of a file from init --print, whose user has a manager, and no directory.
+func Pasted(environ []string) bool { return lookupClean(environ, "PGQUORUM_PASTED") != "" }
+
 // unsharedSecret stands in for PGQUORUM_SECRET. It stays the same when the settings are read again.
 var unsharedSecret = sync.OnceValue(func() Secret { return Secret(rand.Text() + rand.Text()) })
 

@@ -67,13 +67,13 @@ func localCommands() map[cluster.Op]handler {
 	}
 }
 
-// hiddenCommands are run by pgquorum itself, by Postgres, by the deploy script or by the build.
+// hiddenCommands are run by pgquorum itself, by Postgres, by the deploy script, by a pasted file or by the build.
 func hiddenCommands() map[string]handler {
 	return map[string]handler{
 		strings.Join(gatewayproc.Args, " "): nodeGatewayCommand, "watchdog": watchdogCommand, "archive": archiveCommand,
 		"wal-get": walGetCommand, "entrypoint": entrypointCommand, "docs": docsCommand, scrub.Command: scrubCommand,
 		past.Command: restoreBesideCommand, "ports": portsCommand, "carry": carryCommand, tunnelproc.Command: tunnelsCommand,
-		"drift": driftCommand, guardianCommand: runGuardian, nodeCommand: runNodeInPlace,
+		"drift": driftCommand, "provide": provideCommand, guardianCommand: runGuardian, nodeCommand: runNodeInPlace,
 	}
 }
 
@@ -242,7 +242,7 @@ func initCommand(_ context.Context, in invocation) int {
 	mountTable, _ := os.ReadFile("/proc/self/mountinfo") // init can do without
 	err := scaffold.Run(in.parsed, scaffold.Container{
 		Image: imagePrefix + cmp.Or(config.Lookup(in.env, "PG_MAJOR"), "18"), UID: unprivilegedUser().UID, Env: in.env, Program: "/proc/self/exe",
-		MountTable: string(mountTable),
+		MountTable: string(mountTable), Version: version, GatewayImage: gatewayImage(imagePrefix), Stdin: in.stdin, Stderr: in.stderr,
 	}, in.stdout)
 	if err == nil {
 		return exitOK
@@ -252,6 +252,18 @@ func initCommand(_ context.Context, in invocation) int {
 		return exitUsage
 	}
 	return exitFailure
+}
+
+// provideCommand is the service that gives a pasted file's database the program.
+func provideCommand(ctx context.Context, in invocation) int {
+	signals, release := signals.Signals()
+	defer release()
+	_, err := untilStop(ctx, signals, func(ctx context.Context) error { return scaffold.Provide(ctx, in.args) })
+	if err != nil {
+		fmt.Fprintln(in.stderr, "pgquorum provide:", err)
+		return exitFailure
+	}
+	return exitOK
 }
 
 func portsCommand(ctx context.Context, in invocation) int {

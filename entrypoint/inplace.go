@@ -120,7 +120,7 @@ func runGuardian(ctx context.Context, in invocation) int {
 	reporter := member{cfg: cfg, in: in, log: slog.New(slog.DiscardHandler), children: children, user: user, dataDir: v.layout.DataDir}
 	g := guardian.Guardian{
 		Children: children, Signals: caught, Log: log, Volume: v, Patient: cfg.AdoptChecksums, Explain: reporter.explain(log),
-		Node: proc.Spec{Path: mountedAs, Name: "pgquorum", Args: slices.Concat([]string{nodeCommand}, in.args), Env: v.env, Stdout: os.Stdout, Stderr: os.Stderr, Setpgid: true},
+		Node: proc.Spec{Path: ownProgram(), Name: "pgquorum", Args: slices.Concat([]string{nodeCommand}, in.args), Env: v.env, Stdout: os.Stdout, Stderr: os.Stderr, Setpgid: true},
 	}
 	return g.Run()
 }

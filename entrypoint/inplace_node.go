@@ -26,7 +26,13 @@ import (
 // The guardian's child is a member like any other, except that the image and the guardian have prepared its volume, and
 // that it reports its end.
 
-const hasLeftInPlace = "pgquorum leave has run here: remove the override file, and run docker compose up -d"
+// wayBackInPlace says how the project of a node in place gets rid of it.
+func wayBackInPlace(env []string) string {
+	if config.Pasted(env) {
+		return "deploy the compose file without the lines of pgquorum"
+	}
+	return "remove the override file, and run docker compose up -d"
+}
 
 // runNodeInPlace is the guardian's child.
 func runNodeInPlace(ctx context.Context, in invocation) int {
@@ -76,7 +82,7 @@ func (m *member) runInPlace(ctx context.Context) error {
 	if err := d.load(); err != nil || d.finish(ctx, stop) {
 		return err
 	}
-	return errors.New(hasLeftInPlace)
+	return errors.New("pgquorum leave has run here: " + wayBackInPlace(m.in.env))
 }
 
 var (

@@ -37,6 +37,16 @@ const (
 	keptProcessID = keptPrefix + "PID"
 )
 
+// ownProgram returns this program under the name pgquorum. In a pasted file's volume, each version has a directory below
+// shimDir, so that a container stays with its own when another is provided.
+func ownProgram() string {
+	path, err := os.Executable()
+	if err == nil && filepath.Dir(filepath.Dir(path)) == shimDir {
+		return path
+	}
+	return mountedAs
+}
+
 // pathWithShimsLast lets us, and Postgres, find the image's own programs.
 func pathWithShimsLast(path string) string {
 	dirs := slices.DeleteFunc(filepath.SplitList(path), func(dir string) bool { return filepath.Clean(dir) == shimDir })
@@ -165,8 +175,8 @@ func standInForPostgres(args, env []string, stderr io.Writer) int {
 	isContainers := os.Getpid() == 1 || config.Lookup(env, keptProcessID) == strconv.Itoa(os.Getpid())
 	env = withVariable(env, "PATH", pathWithShimsLast(config.Lookup(env, "PATH")))
 	if isContainers && config.InPlace(env) && runsPostmaster(args) {
-		err := syscall.Exec(mountedAs, append([]string{"pgquorum", guardianCommand}, args...), withoutKeptVariables(env))
-		fmt.Fprintf(stderr, "pgquorum: run %s: %v; Postgres runs without it, so no backups are taken\n", mountedAs, err)
+		err := syscall.Exec(ownProgram(), append([]string{"pgquorum", guardianCommand}, args...), withoutKeptVariables(env))
+		fmt.Fprintf(stderr, "pgquorum: run %s: %v; Postgres runs without it, so no backups are taken\n", ownProgram(), err)
 	}
 	path, err := imagePostgres(env)
 	if err == nil {

@@ -103,7 +103,7 @@ func (c *leaveClient) findState() error {
 	c.stateDir = layout.StateDir
 	if err == nil && asked.InPlace && layout.DataDir != asked.DataDir {
 		return fmt.Errorf("leave: the data is in %s, and the plain server of this image would look in %s: "+
-			"add PGDATA=%[1]s to the service's environment in your compose file, and run docker compose up -d; then leave", layout.DataDir, asked.DataDir)
+			"add PGDATA=%[1]s to the service's environment in your compose file, and deploy that, as with docker compose up -d; then leave", layout.DataDir, asked.DataDir)
 	}
 	return err
 }
@@ -157,6 +157,14 @@ func (c *leaveClient) hasAdoptedNothing() bool {
 	return err == nil && (record == nil || record.Returns(departure.ThisContainer()))
 }
 
+// lastStep is what remains to do in a swapped project.
+func (c *leaveClient) lastStep() string {
+	if config.Pasted(c.in.env) {
+		return "Now " + wayBackInPlace(c.in.env) + ".\n"
+	}
+	return removeOverride
+}
+
 func (c *leaveClient) reportUntouched() error {
 	home, err := origin.Load(c.stateDir)
 	if err == nil {
@@ -165,7 +173,7 @@ func (c *leaveClient) reportUntouched() error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprint(c.in.stdout, "No cluster has begun, and the data is where the single server left it.\n"+removeOverride)
+	fmt.Fprint(c.in.stdout, "No cluster has begun, and the data is where the single server left it.\n"+c.lastStep())
 	return nil
 }
 
@@ -203,7 +211,7 @@ func (c *leaveClient) report() {
 		notes += "note: " + note + "\n"
 	}
 	if config.InPlace(c.in.env) {
-		fmt.Fprint(c.in.stdout, withoutControls("Postgres runs as a plain server again, and no more backups are taken.\n"+notes+removeOverride))
+		fmt.Fprint(c.in.stdout, withoutControls("Postgres runs as a plain server again, and no more backups are taken.\n"+notes+c.lastStep()))
 		return
 	}
 	text := "The cluster has ended. This node's volume has every commit.\n"

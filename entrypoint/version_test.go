@@ -29,3 +29,11 @@ func TestVersionFollowsChangelog(t *testing.T) {
 		t.Errorf("an image gets the version %q (%v)", out, err)
 	}
 }
+
+func TestGatewayImage(t *testing.T) {
+	for prefix, want := range map[string]string{"pgquorum:": "pgquorum-gateway", "localhost:5000/a/pgquorum:1.2.3-pg": "localhost:5000/a/pgquorum-gateway:1.2.3"} {
+		if got := gatewayImage(prefix); got != want {
+			t.Errorf("%s gives %s", prefix, got)
+		}
+	}
+}

@@ -34,7 +34,7 @@ import (
 // errNotFormed stops a node after PGQUORUM_BOOTSTRAP_TIMEOUT.
 var errNotFormed = errors.New("the cluster was not formed in time (PGQUORUM_BOOTSTRAP_TIMEOUT)")
 
-const withdrawn = "pgquorum leave has run here: remove the override file, or restart this container"
+const withdrawn = "pgquorum leave has run here: take pgquorum out of the project, or restart this container"
 
 // The reason why bootstrap waits is logged when it changes, and periodically.
 const (

@@ -14,7 +14,7 @@ var (
 	Ready    = Param{Name: "ready", Help: "succeed only while the node serves or streams"}
 	Rejoined = Param{Name: "rejoined", Help: "fail until the node has once been in sync, or the gateway has found a server"}
 	Dir      = Param{Name: "dir", Kind: KindText, Placeholder: "DIRECTORY", Default: "/out", Help: "the directory to write to"}
-	Image    = Param{Name: "image", Kind: KindText, Placeholder: "IMAGE", Help: "the image that the cluster runs (default: pgquorum's, for this version of Postgres)"}
+	Image    = Param{Name: "image", Kind: KindText, Placeholder: "IMAGE", Help: "the image that the cluster runs (default: pgquorum's, for this version of Postgres); with --print, the one that provides the program"}
 	Project  = Param{Name: "name", Kind: KindText, Placeholder: "NAME", Help: "the name of the Compose project (default: pgquorum and a random suffix)"}
 	Hosts    = Param{Name: "hosts", Kind: KindText, Placeholder: "IP,...", List: true, Help: "three or more machines for the script deploy, this one first; without --from, each as NAME=IP"}
 	Join     = Param{Name: "join", Kind: KindText, Placeholder: "NAME=IP", List: true, Help: "beside deploy, or in a machine's directory: write that of a new or replaced one"}
@@ -22,9 +22,10 @@ var (
 	BackupTo = Param{Name: "backup", Kind: KindText, Placeholder: "ADDRESS", Help: "enable encrypted backups to s3://BUCKET/PREFIX or to a directory of the host"}
 
 	From      = Param{Name: "from", Kind: KindText, Placeholder: "FILE", List: true, Help: "add pgquorum to the Postgres service of this compose file"}
-	Service   = Param{Name: "service", Kind: KindText, Placeholder: "NAME", Help: "with --from: that service, if there are several"}
+	Print     = Param{Name: "print", Help: "read a compose file from standard input, and print it with pgquorum added, for a manager such as Portainer"}
+	Service   = Param{Name: "service", Kind: KindText, Placeholder: "NAME", Help: "with --from or --print: that service, if there are several"}
 	NodeCount = Param{Name: "nodes", Kind: KindText, Placeholder: "1|3|5", Help: "with --from: 1 keeps the service as the server, more add failover (default: 1, or as before)"}
-	Checksums = Param{Name: "checksums", Help: "with --from: enable data checksums while the server is stopped"}
+	Checksums = Param{Name: "checksums", Help: "with --from or --print: enable data checksums while the server is stopped"}
 	EnvFile   = Param{Name: "env_file", Kind: KindText, Placeholder: "FILE", List: true, Help: "with --from: the --env-file with which you run docker compose (default: as before)"}
 	Build     = Param{Name: "build", Help: "with --from: build the program into an image, if the host cannot run a mounted one"}
 	Refresh   = Param{Name: "refresh", Help: "for the script deploy: repeat --from outside a container, and leave the ignore files and the README alone"}
@@ -36,11 +37,12 @@ func containerCommands() []Spec {
 	return []Spec{
 		{
 			Op: "init", Help: "write Compose files for an existing database, a new cluster or a machine",
-			Params: []Param{From, EnvFile, Service, NodeCount, Checksums, Build, RestoreTarget, Dir, Image, Project, Hosts, Join, Witness, BackupTo, Refresh}, Words: initWords,
+			Params: []Param{From, Print, EnvFile, Service, NodeCount, Checksums, Build, RestoreTarget, Dir, Image, Project, Hosts, Join, Witness, BackupTo, Refresh}, Words: initWords,
 			Examples: []Example{
 				{"--from compose.yml --backup ./backups", "give the database of that project point-in-time recovery"},
 				{"--from compose.yml --hosts 10.0.0.1,10.0.0.2,10.0.0.3", "and let it survive the loss of a machine"},
 				{"--from compose.yml --restore latest", "on a new host, bring its database back from the backups"},
+				{"--print --backup /mnt/backups < compose.yml", "one file to paste into Portainer, Coolify, Dokploy or Komodo"},
 				{"--dir /out --name shop", `three nodes on one machine; from the host: docker run --rm -v "$PWD:/out" IMAGE init`},
 			},
 		},

@@ -37,6 +37,10 @@ func CheckConfig(cfg *config.Config) error {
 		return &config.Error{Problems: []config.Problem{{Variable: "PGQUORUM_BACKUP_KEY", Rule: err.Error()}}}
 	}
 	var bad []config.Problem
+	if cfg.Pasted != "" && cfg.Backup != "" && cfg.BackupKey.Empty() { // the file only refers to a variable of the manager
+		bad = append(bad, config.Problem{Variable: "PGQUORUM_BACKUP_KEY", Rule: "is empty, and the backups are to be encrypted",
+			Fix: "give your manager that variable, with the key that init --print has shown, and deploy again"})
+	}
 	if _, err := backup.ParseDailyTime(cfg.BackupTime); err != nil {
 		bad = append(bad, config.Problem{Variable: "PGQUORUM_BACKUP_TIME", Value: cfg.BackupTime, Rule: err.Error()})
 	}

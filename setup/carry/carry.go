@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/internal/textfile"
+	"github.com/pgquorum/pgquorum/setup/composetext"
 )
 
 // Role says what a file is to the database.
@@ -110,11 +111,11 @@ func (r Result) Replaces(onto Copy, known []Copy) (edits []Change) {
 var errEntangled = errors.New("the database's lines do not fit among the others of this copy: make those lines equal on both machines yourself")
 
 func (r *Result) carryEntries(file File, needed part, source, target string) (string, error) {
-	from, err := parseCompose(source)
+	from, err := composetext.Parse(source)
 	if err != nil {
 		return "", err
 	}
-	onto, err := parseCompose(target)
+	onto, err := composetext.Parse(target)
 	if err != nil {
 		return "", err
 	}
@@ -122,24 +123,24 @@ func (r *Result) carryEntries(file File, needed part, source, target string) (st
 	places := slices.Concat(needed.placesIn(file.Path, from), needed.placesIn(file.Path, onto))
 	edited := onto
 	for _, at := range places {
-		if from.valueAt(at) == edited.valueAt(at) {
+		if from.ValueAt(at) == edited.ValueAt(at) {
 			continue
 		}
-		r.Changes = append(r.Changes, Change{File: file, Name: strings.Join(at.keys, "."), valueIn: func(text string) string {
-			parsed, _ := parseCompose(text) // a broken one has no values
-			return parsed.valueAt(at)
+		r.Changes = append(r.Changes, Change{File: file, Name: strings.Join(at.Keys, "."), valueIn: func(text string) string {
+			parsed, _ := composetext.Parse(text) // a broken one has no values
+			return parsed.ValueAt(at)
 		}})
-		if edited, err = edited.with(from, at); err != nil {
+		if edited, err = edited.With(from, at); err != nil {
 			return "", fmt.Errorf("%w (%w)", errEntangled, err)
 		}
 	}
-	if edited.text == target {
+	if edited.Text == target {
 		return target, nil
 	}
-	if !edited.meansTheSameAt(from, places) || !edited.isEqualBeside(onto, places) {
+	if !edited.MeansTheSameAt(from, places) || !edited.IsEqualBeside(onto, places) {
 		return "", errEntangled
 	}
-	return edited.text, nil
+	return edited.Text, nil
 }
 
 func (r *Result) carryVariables(file File, needed part, source, target string) (string, error) {

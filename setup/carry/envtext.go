@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/setup/composefile"
+	"github.com/pgquorum/pgquorum/setup/composetext"
 )
 
 // envText is a file of NAME=VALUE lines.
@@ -68,13 +69,13 @@ func (t envText) value(name string) string {
 func (t envText) with(from envText, name string) envText {
 	var lines strings.Builder
 	for _, s := range from.named(name) {
-		lines.WriteString(terminated(from.text[s.start:s.end]))
+		lines.WriteString(composetext.Terminated(from.text[s.start:s.end]))
 	}
 	text, at := t.text, t.offsetFor(from, name)
 	for _, s := range slices.Backward(t.named(name)) {
 		text, at = text[:s.start]+text[s.end:], s.start
 	}
-	return parseEnv(terminated(text[:at]) + lines.String() + text[at:])
+	return parseEnv(composetext.Terminated(text[:at]) + lines.String() + text[at:])
 }
 
 // offsetFor returns where a new variable goes. A value can refer only to earlier lines, so that is before those which follow it in

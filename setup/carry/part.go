@@ -10,6 +10,8 @@ import (
 	"regexp"
 
 	"go.yaml.in/yaml/v4"
+
+	"github.com/pgquorum/pgquorum/setup/composetext"
 )
 
 // part has the names of what belongs to the database.
@@ -61,12 +63,12 @@ func (p part) extend(file File, text string) error {
 	case Own:
 		p.addReferences(text)
 	case Compose:
-		parsed, err := parseCompose(text)
+		parsed, err := composetext.Parse(text)
 		if err != nil {
 			return err
 		}
 		for _, at := range p.placesIn(file.Path, parsed) {
-			e, _ := parsed.find(at)
+			e, _ := parsed.Find(at)
 			p.addEntry(file.Path, e)
 		}
 	default:
@@ -85,8 +87,8 @@ func (p part) addReferences(text string) {
 	}
 }
 
-func (p part) addEntry(file string, e entry) {
-	key, value := e.key(), e.value()
+func (p part) addEntry(file string, e composetext.Entry) {
+	key, value := e.Key(), e.Value()
 	switch {
 	case key.Value == "extends":
 		p.addBase(value)
@@ -101,7 +103,7 @@ func (p part) addValue(file string, n *yaml.Node) {
 	case yaml.AliasNode:
 		p.anchors[anchor{file, n.Value}] = true
 	case yaml.MappingNode:
-		for _, e := range entries(n) {
+		for _, e := range composetext.Entries(n) {
 			p.addEntry(file, e)
 		}
 	case yaml.SequenceNode:
@@ -119,8 +121,8 @@ func (p part) addBase(n *yaml.Node) {
 	if n.Kind == yaml.AliasNode {
 		n = n.Alias
 	}
-	if e, found := child(n, "service"); found {
-		n = e.value()
+	if e, found := composetext.Child(n, "service"); found {
+		n = e.Value()
 	}
 	p.entries[Entry{"services", n.Value}] = true
 }
@@ -131,20 +133,20 @@ func (p part) hasVariable(role Role, name string) bool {
 }
 
 // placesIn returns the database's entries of a compose file, in their order. None is within another.
-func (p part) placesIn(file string, text composeText) (places []place) {
-	var visit func(mapping *yaml.Node, above place)
-	visit = func(mapping *yaml.Node, above place) {
-		for _, e := range entries(mapping) {
-			at := above.below(e.key().Value)
-			if p.hasEntry(at.keys, e.value()) || p.hasAnchor(file, e.value()) {
+func (p part) placesIn(file string, text composetext.File) (places []composetext.Place) {
+	var visit func(mapping *yaml.Node, above composetext.Place)
+	visit = func(mapping *yaml.Node, above composetext.Place) {
+		for _, e := range composetext.Entries(mapping) {
+			at := above.Below(e.Key().Value)
+			if p.hasEntry(at.Keys, e.Value()) || p.hasAnchor(file, e.Value()) {
 				places = append(places, at)
 			} else {
-				visit(e.value(), at)
+				visit(e.Value(), at)
 			}
 		}
 	}
-	for i, root := range text.roots {
-		visit(root, place{document: i})
+	for i, root := range text.Roots {
+		visit(root, composetext.Place{Document: i})
 	}
 	return places
 }
@@ -163,6 +165,6 @@ func (p part) hasAnchor(file string, n *yaml.Node) bool {
 		return p.anchors[anchor{file, n.Anchor}]
 	}
 	found := false
-	walk(n, func(inner *yaml.Node) { found = found || p.anchors[anchor{file, inner.Anchor}] })
+	composetext.Walk(n, func(inner *yaml.Node) { found = found || p.anchors[anchor{file, inner.Anchor}] })
 	return found
 }

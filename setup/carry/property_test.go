@@ -10,6 +10,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"go.yaml.in/yaml/v4"
+
+	"github.com/pgquorum/pgquorum/setup/composetext"
 )
 
 type object = map[string]any
@@ -43,16 +45,16 @@ func randomProject(database, application uint64) object {
 func randomText(t *testing.T, r *rand.Rand, project object) string {
 	var root yaml.Node
 	must(t, root.Encode(project))
-	walk(&root, func(n *yaml.Node) {
-		all := entries(n)
+	composetext.Walk(&root, func(n *yaml.Node) {
+		all := composetext.Entries(n)
 		r.Shuffle(len(all), func(i, j int) {
-			a, b := all[i].pair(), all[j].pair()
+			a, b := all[i].Pair(), all[j].Pair()
 			a[0], a[1], b[0], b[1] = b[0], b[1], a[0], a[1]
 		})
 		if len(all) > 0 && r.IntN(6) == 0 {
 			n.Style = yaml.FlowStyle
 		} else if len(all) > 0 && r.IntN(3) == 0 {
-			all[r.IntN(len(all))].key().HeadComment = "# a comment"
+			all[r.IntN(len(all))].Key().HeadComment = "# a comment"
 		}
 	})
 	var text strings.Builder

@@ -178,6 +178,7 @@ func (n Network) merged(d *decoder, entry networkEntry) Network {
 // extend merges the service that an `extends` names.
 func (s *Service) extend(d *decoder, n yaml.Node) {
 	fields := d.longForm(n, "service")
+	s.Extended = append(s.Extended, d.value(fields["service"]))
 	base := *d
 	if file := d.value(fields["file"]); file != "" {
 		base.file = s.inheritedPath(d, file)

@@ -39,6 +39,8 @@ type Service struct {
 	EnvFiles            []string // of the key env_file
 	Secrets, Configs    []string // their names in the project
 	Published           []Ports
+	HasPorts            bool                  // also those that are not among the Published
+	Extended            []string              // the services that it extends, also through others
 	Networks            map[string]Attachment // empty: the default network
 	HealthCheck         bool                  // the files have one, and do not disable it
 	ReadOnly            bool
@@ -128,6 +130,7 @@ func (s *Service) merge(d *decoder, fields mapping) {
 			s.Configs = append(kept(s.Configs, n), d.sources(n)...)
 		case "ports":
 			s.Published = append(kept(s.Published, n), d.published(n)...)
+			s.HasPorts = kept(s.HasPorts, n) || len(d.list(n)) > 0
 		case "networks":
 			s.Networks = d.attachments(kept(s.Networks, n), n)
 		case "healthcheck":

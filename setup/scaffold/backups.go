@@ -24,6 +24,7 @@ const backupMount = "/backup"
 // backups is what --backup adds to a project. The zero value adds nothing.
 type backups struct {
 	env         string
+	address     string // as the nodes have it
 	dir         string // on the host; a relative one is in the project's directory
 	uid         int
 	noAccessKey bool
@@ -50,6 +51,7 @@ func newBackups(address, mount string, oneHost bool, c Container) (b backups, er
 	if strings.ContainsAny(address+keys.KeyID+keys.Secret+keys.AgeKeys, "'\\\r\n") {
 		return b, errors.New("the address or a key has an apostrophe, a backslash or a line break, which .env cannot hold")
 	}
+	b.address = address
 	b.env = "# Keep a copy of the key elsewhere: nothing can be restored without it.\n" +
 		envLine("PGQUORUM_BACKUP_KEY", keys.AgeKeys) + envLine("PGQUORUM_BACKUP", address)
 	if b.dir == "" {

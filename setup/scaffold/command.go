@@ -27,6 +27,12 @@ type Container struct {
 	Program string
 	// MountTable is the text of /proc/self/mountinfo, which tells a little of where a directory is on the host.
 	MountTable string
+
+	// Only for --print.
+	Version      string
+	GatewayImage string // the smallest with this program
+	Stdin        io.Reader
+	Stderr       io.Writer
 }
 
 // Run implements the command.
@@ -41,6 +47,9 @@ const podmanMarker = "/run/.containerenv"
 func runUnder(podman bool, args command.Args, c Container, stdout io.Writer) error {
 	if err := checkCombination(args); err != nil {
 		return fmt.Errorf("%w (%w)", err, ErrUsage)
+	}
+	if args.Bool(command.Print) {
+		return printSwapped(args, c, stdout)
 	}
 	if args.Given(command.From) {
 		return swapIn(podman, args, c, stdout)
@@ -95,8 +104,8 @@ func newProject(args command.Args, c Container) (p project, err error) {
 	switch {
 	case !regexp.MustCompile(`^[a-z0-9][a-z0-9_-]*$`).MatchString(p.name):
 		err = fmt.Errorf("--name %q: Compose takes letters, digits, dashes and underscores", p.name)
-	case !regexp.MustCompile(`^\w[\w./:@-]*$`).MatchString(p.image):
-		err = fmt.Errorf("--image %q is not the name of an image", p.image)
+	case checkImageName(p.image) != nil:
+		err = checkImageName(p.image)
 	case args.Given(command.Join):
 		p.hosts, err = parseJoin(args)
 	case hosts != nil:
@@ -110,6 +119,13 @@ func newProject(args command.Args, c Container) (p project, err error) {
 		}
 	}
 	return p, err
+}
+
+func checkImageName(name string) error {
+	if !regexp.MustCompile(`^\w[\w./:@-]*$`).MatchString(name) {
+		return fmt.Errorf("--image %q is not the name of an image", name)
+	}
+	return nil
 }
 
 // runtime returns the name of the container runtime, and the command that starts a project.

@@ -30,7 +30,12 @@ const (
 
 func checkCombination(args command.Args) error {
 	excluded, rule := []command.Param{command.EnvFile, command.Service, command.NodeCount, command.Checksums, command.Build, command.RestoreTarget, command.Refresh}, "needs --from"
-	if args.Given(command.From) {
+	switch {
+	case args.Bool(command.Print):
+		excluded = []command.Param{command.From, command.EnvFile, command.NodeCount, command.Build, command.RestoreTarget, command.Refresh,
+			command.Project, command.Hosts, command.Join, command.Witness}
+		rule = "does not go with --print, which reads standard input, and gives it one node (docs/guides/managers.md)"
+	case args.Given(command.From):
 		excluded = []command.Param{command.Image, command.Project, command.Join}
 		rule = "does not go with --from, which keeps the project and its image"
 	}
@@ -144,7 +149,7 @@ func (s *swapper) lacks(name string) bool {
 }
 
 func (s *swapper) plan(args command.Args, c Container) (planned changes, err error) {
-	if err := checkUnmanagedProject(s.view); err != nil {
+	if err := checkUnmanagedProject(s.view, c.Image); err != nil {
 		return planned, err
 	}
 	shell := swap.Shell(c.Env)

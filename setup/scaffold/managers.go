@@ -33,21 +33,32 @@ var managers = []manager{
 	},
 }
 
+func managerOf(dir string) (manager, bool) {
+	for _, m := range managers {
+		if m.directories.MatchString(dir) {
+			return m, true
+		}
+	}
+	return manager{}, false
+}
+
 // checkUnmanaged refuses a directory that is a manager's by any of its paths, with a way out.
 func checkUnmanaged(wayOut string, paths ...string) error {
-	for _, m := range managers {
-		for _, dir := range paths {
-			if m.directories.MatchString(dir) {
-				return fmt.Errorf("the directory %s belongs to %s, whose next deployment %s. That would stop the database.\n%s", dir, m.name, m.does, wayOut)
-			}
+	for _, dir := range paths {
+		if m, found := managerOf(dir); found {
+			return fmt.Errorf("the directory %s belongs to %s, whose next deployment %s. That would stop the database.\n%s", dir, m.name, m.does, wayOut)
 		}
 	}
 	return nil
 }
 
 // checkUnmanagedProject is for init --from.
-func checkUnmanagedProject(v *view) error {
-	return checkUnmanaged(`Run the project from a directory of your own instead, as docs/guides/migrate.md describes:
+func checkUnmanagedProject(v *view, image string) error {
+	return checkUnmanaged(`To stay with the manager, add pgquorum to the file that it has, and paste the result there (docs/guides/managers.md):
+
+  docker run --rm -i `+image+` pgquorum init --print < compose.yml
+
+For failover, run the project from a directory of your own instead, as docs/guides/migrate.md describes:
   1. Note its name in docker compose ls. Stop it in the manager, and turn off its automatic deployments.
      Do not delete it there, because that may delete its volumes.
   2. Copy this directory elsewhere with cp -a, and also what the project mounts from beside it.

@@ -30,6 +30,7 @@ func TestManagersDirectoriesAreRefused(t *testing.T) {
 			p.refuses(line, "belongs to "+name)
 		}
 		p.refuses("--from compose.yml", "COMPOSE_PROJECT_NAME=")
+		p.refuses("--from compose.yml", "init --print")
 	}
 }
 

@@ -25,8 +25,9 @@ var EntrypointScript string
 
 const (
 	inPlaceVariable = "PGQUORUM_IN_PLACE"
-	postgresPath    = "/usr/local/sbin/postgres"
-	scriptPath      = "/usr/local/sbin/" + ScriptFile
+	shimDir         = "/usr/local/sbin"
+	postgresPath    = shimDir + "/postgres"
+	scriptPath      = shimDir + "/" + ScriptFile
 )
 
 // inPlace writes the override of a node in place.
@@ -36,18 +37,27 @@ type inPlace struct {
 	fills bool
 }
 
-func (n inPlace) plan() (Plan, error) {
+// decide refuses what a node in place cannot do, and sets fills.
+func (n *inPlace) decide() error {
+	n.network = n.server.Service
 	if _, err := n.server.parseAsNode(inPlaceVariable + "=on"); err != nil {
-		return Plan{}, n.refuse(err)
+		return n.refuse(err)
 	}
 	settings, err := n.nodeSettings()
 	if err != nil {
-		return Plan{}, err
+		return err
 	}
 	n.fills = cmp.Or(n.RestoreOrder, n.variables[restoreVariable], settings[restoreVariable], settings[followVariable], settings[followVariable+"_FILE"]) != ""
 	if n.fills && n.server.startsItself() {
-		return Plan{}, n.refuse(fmt.Errorf("it has an entrypoint or a command of its own, which may create an empty database before the data arrives.\n"+
+		return n.refuse(fmt.Errorf("it has an entrypoint or a command of its own, which may create an empty database before the data arrives.\n"+
 			"Until the data is there, remove that, and put what has to run before Postgres into %s (docs/guides/images.md)", prestartVariable))
+	}
+	return nil
+}
+
+func (n inPlace) plan() (Plan, error) {
+	if err := n.decide(); err != nil {
+		return Plan{}, err
 	}
 	plan := Plan{Override: signed(n.Service, n.withOptions(n.text())), ProgramFile: n.programFile(), Explanation: n.withOptions(n.explain())}
 	if n.builds() {
@@ -90,7 +100,7 @@ func (n inPlace) text() string {
 	out.addf("# Do not edit it: change your own file, or %s.", path.Join(n.Dir, SettingsFile))
 	out.addf("# If a file is missing, as in a fresh clone, see %s.", path.Join(n.Dir, ReadmeFile))
 	out.addf("# To go back to the plain server:\n#\n#   %s\n", n.wayBack())
-	services.nest(quote(n.Service)+":", n.service())
+	services.nest(quote(n.Service)+":", n.service(n.fromDirectory()))
 	out.nest("services:", services)
 	if n.needsWayOut() {
 		out.nest("networks:", lines{quote(n.wayOut()) + ": {}"})
@@ -98,7 +108,18 @@ func (n inPlace) text() string {
 	return strings.Join(out, "\n") + "\n"
 }
 
-func (n inPlace) service() (l lines) {
+// delivery is how the program and its settings get into the container: all in which an override and a pasted file differ.
+type delivery struct{ keys, environment, mounts lines }
+
+func (n inPlace) fromDirectory() delivery {
+	d := delivery{keys: lines{n.envFileKey()}}
+	if !n.builds() {
+		d.mounts = lines{n.fileMount(n.programFile(), programPath), n.fileMount(n.programFile(), postgresPath), n.fileMount(ScriptFile, scriptPath)}
+	}
+	return d
+}
+
+func (n inPlace) service(d delivery) (l lines) {
 	if n.builds() {
 		l = append(lines{n.buildKey()}, n.builtImage()...)
 	}
@@ -110,12 +131,9 @@ func (n inPlace) service() (l lines) {
 	if n.DataDir != "" {
 		environment.addf("PGDATA: %s", literal(n.DataDir))
 	}
-	l = append(l, n.envFileKey())
-	l.nest("environment:", slices.Concat(environment, n.restoreEnvironment(), n.checksumsEnvironment()))
-	mounts := slices.Concat(n.backupMounts(), n.restoreMounts())
-	if !n.builds() {
-		mounts = append(mounts, n.fileMount(n.programFile(), programPath), n.fileMount(n.programFile(), postgresPath), n.fileMount(ScriptFile, scriptPath))
-	}
+	l = append(l, d.keys...)
+	l.nest("environment:", slices.Concat(environment, d.environment, n.restoreEnvironment(), n.checksumsEnvironment()))
+	mounts := slices.Concat(n.backupMounts(), n.restoreMounts(), d.mounts)
 	if len(mounts) > 0 {
 		l.nest("volumes:", mounts)
 	}
@@ -158,15 +176,20 @@ func (n inPlace) explain() string {
 }
 
 func (n inPlace) notes() lines {
-	l := n.commonNotes()
+	l := append(n.commonNotes(), n.serviceNotes()...)
+	if n.server.startsProgram() {
+		l.addf("Your compose file names pgquorum as the entrypoint. Remove that line too when you go back.")
+	}
+	return l
+}
+
+// serviceNotes hold for every delivery.
+func (n inPlace) serviceNotes() (l lines) {
 	if n.Checksums && !n.Swapped {
 		l.addf("Data checksums are enabled before the server starts, which rewrites every page. Its health check fails until then.")
 	}
 	if n.needsWayOut() {
 		l.addf("%s also joins the network %s, to reach the bucket.", n.Service, n.wayOut())
-	}
-	if n.server.startsProgram() {
-		l.addf("Your compose file names pgquorum as the entrypoint. Remove that line too when you go back.")
 	}
 	return l
 }

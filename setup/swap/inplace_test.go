@@ -69,7 +69,7 @@ func TestInPlaceVariants(t *testing.T) {
 		{keys: "image: dhi.io/postgres:17\n    volumes: ['data:/var/lib/postgresql']", want: entrypoint},
 		{keys: immich, not: entrypoint},
 		{keys: immich + "\n    environment: [PGQUORUM_FOLLOW=postgresql://old]", want: "PGQUORUM_PRESTART"},
-		{keys: "image: apache/age\n    " + entrypointKey, want: "shared_preload_libraries=age"},
+		{keys: "image: apache/age\n    " + Target{}.entrypointKey(), want: "shared_preload_libraries=age"},
 		{keys: "volumes: [{type: bind, source: ./db, target: /var/lib/postgresql/data, bind: {selinux: Z}}]", want: "label=disable"},
 		{keys: "volumes: ['./db:/var/lib/postgresql/data:z']\n    security_opt: [label=disable]", not: "label=disable"},
 	} {

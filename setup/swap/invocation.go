@@ -34,6 +34,9 @@ const optionsNote = "If you start this project with -p or --profile, add that to
 // withOptions completes the commands in a text, and names the file from which Compose takes its variables.
 func (t Target) withOptions(text string) string {
 	compose, envFile := "docker compose ", ".env"
+	if t.pasted { // Compose finds the containers by the project's name alone
+		compose += "-p PROJECT "
+	}
 	for _, envFile = range t.envFiles {
 		compose += "--env-file " + shellword.Quote(envFile) + " "
 	}

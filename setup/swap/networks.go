@@ -90,7 +90,7 @@ func (v override) serviceNetworks() (l lines) {
 		networks.addf("%s: {}", quote(v.wayOut()))
 	}
 	l.nest("networks:", networks)
-	if !v.routed() { // Docker has ignored the service's ports so far, and would now open them
+	if !v.routed() && !v.pasted { // Docker has ignored the service's ports so far, and would now open them
 		l.addf("ports: !reset []")
 	}
 	return l

@@ -4,6 +4,7 @@ package swap
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"path"
@@ -42,6 +43,8 @@ type Target struct {
 	Swapped     bool // an earlier init has written the override
 	RunsInPlace bool // and that is one of a node in place
 	Spread      bool // or one for several machines
+
+	pasted bool // the project is one file for a manager, and gets no override
 
 	project   composefile.Project
 	variables composefile.Variables // with which Compose expands the files
@@ -117,10 +120,12 @@ func Find(read composefile.ReadFile, shell composefile.Variables, from []string,
 	if t.project, err = composefile.Load(readSource, variables, t.files.users()); err != nil {
 		return t, err
 	}
-	if t.server, err = findServer(t.project, service, read); err != nil {
+	if err := t.chooseServer(service, read); err != nil {
 		return t, err
 	}
-	t.Service, t.Dir = t.server.Name, "pgquorum-"+t.server.Name
+	if t.wasPrinted() {
+		return t, t.refuse(errors.New("init --print has added pgquorum to it: give --from the file without those lines, and pass the backups' key with docker run -e " + keyVariable))
+	}
 	t.Override, t.loaded = t.files.override(t.Service)
 	t.Swapped = t.files.inForce(t.Override)
 	t.RunsInPlace = t.files.mentions(t.Override, inPlaceVariable)
@@ -129,6 +134,14 @@ func Find(read composefile.ReadFile, shell composefile.Variables, from []string,
 		return t, t.refuse(err)
 	}
 	return t, cmp.Or(t.files.checkReplaceable(t.Override, t.Service), t.files.checkReplaceable(path.Join(t.Dir, Dockerfile), t.Service))
+}
+
+func (t *Target) chooseServer(service string, read composefile.ReadFile) (err error) {
+	if t.server, err = findServer(t.project, service, read); err != nil {
+		return err
+	}
+	t.Service, t.Dir = t.server.Name, "pgquorum-"+t.server.Name
+	return nil
 }
 
 func (t Target) refuse(err error) error {
@@ -140,10 +153,10 @@ func (t *Target) check() error {
 	if name := cluster.NodeName(t.nodes(1)[0]); !name.Valid() {
 		return fmt.Errorf("%q cannot be the name of its node: give it a name of up to 60 letters, digits and dashes", name)
 	}
-	if err := t.server.checkContainer(); err != nil {
+	if err := t.exceptUnknown(t.server.checkContainer()); err != nil {
 		return err
 	}
-	return t.server.locateData(t.Swapped)
+	return t.exceptUnknown(t.server.locateData(t.Swapped))
 }
 
 // checkBehindGateway refuses what only a node in place can keep.
@@ -195,7 +208,6 @@ func (t Target) nodes(count int) (names []string) {
 // Plan decides the files. The program is part of a built image's tag, because `up` builds only an image that is missing.
 func (t Target) Plan(o Options, program string) (Plan, error) {
 	if o.PlansInPlace() {
-		t.network = t.server.Service
 		tag := checksum(o.ID, t.server.Image.Value, inPlaceDockerfile, EntrypointScript, program)
 		return inPlace{Target: t, Options: o, names: []string{t.Service}, tag: tag, programSum: checksum(program)}.plan()
 	}

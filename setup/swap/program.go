@@ -64,11 +64,16 @@ func (v override) builtImage() lines {
 	return lines{"image: " + quote("${COMPOSE_PROJECT_NAME}-"+v.stem()+"-pgquorum:"+v.tag), "pull_policy: never"}
 }
 
-const entrypointKey = "entrypoint: [" + programPath + ", run]"
+func (t Target) entrypointKey() string {
+	if t.pasted {
+		return "entrypoint: [" + ProvidedProgram + ", run]"
+	}
+	return "entrypoint: [" + programPath + ", run]"
+}
 
 // entrypointKeys start a node with the program, and make up for the CMD that Compose then drops.
 func (v override) entrypointKeys() lines {
-	l := lines{entrypointKey}
+	l := lines{v.entrypointKey()}
 	if command := v.server.image.command(); len(v.server.Command) == 0 && len(command) > 0 {
 		l.addf("command: %s", literalList(command))
 	}
@@ -84,7 +89,7 @@ func (v override) gatewayProgram() lines {
 	if v.builds() {
 		return append(v.builtImage(), "build: !reset null")
 	}
-	return lines{entrypointKey}
+	return lines{v.entrypointKey()}
 }
 
 // nodeProgram has the keys with which a node gets the program.

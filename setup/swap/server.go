@@ -56,7 +56,7 @@ func findServer(p composefile.Project, name string, read composefile.ReadFile) (
 	}
 	switch {
 	case len(names) == 0:
-		return server{}, errors.New("the file defines no services: give --from the compose file with your Postgres service")
+		return server{}, errors.New("the file defines no services: give init the compose file with your Postgres service")
 	case name != "":
 		return server{}, fmt.Errorf("there is no service %q, only %s", name, strings.Join(names, ", "))
 	case len(best) == 0 && unreadable != nil:
@@ -106,7 +106,9 @@ func isPostgresCommand(words []string) bool {
 }
 
 // startsProgram reports whether the user's own file has the entrypointKey, as for an unknown image that passes the program by.
-func (s server) startsProgram() bool { return slices.Equal(s.Entrypoint, []string{programPath, "run"}) }
+func (s server) startsProgram() bool {
+	return slices.Equal(s.Entrypoint, []string{programPath, "run"}) || slices.Equal(s.Entrypoint, []string{ProvidedProgram, "run"})
+}
 
 // startsItself reports whether the service or its Dockerfile has an entrypoint or a shell command of its own.
 func (s server) startsItself() bool {
@@ -128,8 +130,10 @@ func known(what, value string) error {
 	if !slices.Contains(imageVariables, name) {
 		remedy += ", or pass it with docker run -e " + name
 	}
-	return fmt.Errorf("%s depends on %s, and init cannot see your shell: %s", what, name, remedy)
+	return fmt.Errorf("%s depends on %s, and %w: %s", what, name, errUnknown, remedy)
 }
+
+var errUnknown = errors.New("init cannot see your shell")
 
 // errTooOld says how the data gets to a version that nodes can run. The dump stays out of the project's git and builds.
 func (s server) errTooOld() error {

@@ -24,6 +24,7 @@ var additions = []addition{
 	{fact: `\+ socket /pgquorum[/ ]`, stays: true},               // its private runtime directory, if it starts without root
 	{fact: `[-+] setting wal_keep_size `},                        // holds WAL for the backups
 	{fact: `[-+] setting config_file `},                          // a generated file, which includes the user's
+	{fact: `\+ service db-pgquorum \S+ running`},                 // provides the program of a pasted file
 
 	// If the user's rules keep pgquorum out, a copy of them has a peer rule in front, for root and the owner of the server's files.
 	{fact: `[-+] setting (hba|ident)_file `},

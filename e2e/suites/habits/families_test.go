@@ -32,6 +32,7 @@ type family struct {
 	isWrapped      bool
 	runsOnlyServer bool   // its entrypoint passes every argument to postgres
 	initialize     string // creates the database, if the image does not
+	pasted         bool   // the swap is a file from init --print, which then stands for the override
 }
 
 const (

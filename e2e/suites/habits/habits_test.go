@@ -61,7 +61,11 @@ const (
 
 // swap types the manual's two commands. The server may be killed between them.
 func (s *shop) swap() {
-	s.swapped.Sh(`docker run --rm --network none -v "$PWD:/out" ` + harness.Image() + " init --from compose.yml --service db --backup ./backups")
+	if s.image.pasted {
+		s.paste()
+	} else {
+		s.swapped.Sh(`docker run --rm --network none -v "$PWD:/out" ` + harness.Image() + " init --from compose.yml --service db --backup ./backups")
+	}
 	s.perhapsKill()
 	s.hasOverride = true
 	s.run(recreate)
@@ -77,17 +81,25 @@ func (s *shop) perhapsKill() {
 // removeOverride goes back to the plain server after a kill, which leaves the node no time to tidy up, and swaps again.
 func (s *shop) removeOverride() {
 	s.expect(killDB, "137")
-	s.swapped.Sh("mv " + overrideFile + " aside")
-	s.hasOverride = false
-	s.run(recreate)
+	s.setOverride(false, "mv "+overrideFile+" aside")
+	s.run(up + " --force-recreate --remove-orphans db")
 	s.awaitServer()
-	s.swapped.Sh(inDB + "test ! -e /usr/local/bin/pgquorum")
+	s.swapped.Sh(inDB + "test ! -e /usr/local/bin/pgquorum -a ! -e /usr/local/sbin/pgquorum")
 	s.judge()
 	s.placeOrders()
 	s.perhapsKill()
-	s.swapped.Sh("mv aside " + overrideFile)
-	s.hasOverride = true
+	s.setOverride(true, "mv aside "+overrideFile)
 	s.run(recreate)
+}
+
+// setOverride runs a script that moves the override, or else pastes the other file.
+func (s *shop) setOverride(inForce bool, move string) {
+	s.hasOverride = inForce
+	if s.image.pasted {
+		s.writeFile()
+		return
+	}
+	s.swapped.Sh(move)
 }
 
 // keepingUnlogged plays commands that shut the server down cleanly.
@@ -181,6 +193,7 @@ func (s *shop) copyProject() {
 	trial.hasOverride = s.hasOverride
 	for original, copied := range map[*harness.Project]*harness.Project{s.plain: trial.plain, s.swapped: trial.swapped} {
 		copied.Sh("cp -a " + original.Dir + "/* .") // its name is in .env
+		copied.Sh("sed -n /BACKUP_KEY/p " + original.Dir + "/.env >>.env")
 	}
 	if s.file.Data != hostDirectory {
 		trial.run(s.unpack())

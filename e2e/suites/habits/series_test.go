@@ -26,6 +26,14 @@ func TestSameAsPlain(t *testing.T) {
 	}
 }
 
+// TestPastedSameAsPlain plays every habit on a file from init --print.
+func TestPastedSameAsPlain(t *testing.T) {
+	needs.Declare(t, needs.Long, needs.Root)
+	f := official("18")
+	f.pasted = true
+	play(t, f, "", len(habits))
+}
+
 // TestImagesSameAsPlain plays some habits on every family, as the image starts it and as another user.
 func TestImagesSameAsPlain(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Matrix, needs.Root)

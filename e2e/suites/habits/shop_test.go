@@ -126,6 +126,15 @@ func (s *shop) writeFile() {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+	if s.image.pasted && s.hasOverride {
+		s.paste()
+	}
+}
+
+// paste replaces the swapped twin's file by the printed one. Its variables get the first key, and keep that.
+func (s *shop) paste() {
+	s.swapped.Sh(fmt.Sprintf(`docker run --rm -i --network none %[1]s pgquorum init --print --service db --image %[1]s --backup "$PWD/backups" <compose.yml >printed 2>said
+		mv printed compose.yml; grep -q BACKUP_KEY .env || grep -o 'PGQUORUM_BACKUP_KEY=.*' said >>.env`, harness.GatewayImage()))
 }
 
 // step writes rows, plays a habit, and judges the twins.
