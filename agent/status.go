@@ -316,7 +316,7 @@ func (m *Machine) View() *view.View {
 	for _, p := range m.peers {
 		v.Peers = append(v.Peers, view.Peer{
 			Name: p.name, Inc: p.inc, Linked: p.linked(), LinkAge: m.now - p.changedAt,
-			Status: p.status, StatusAge: m.now - p.statusAt,
+			Status: p.status, StatusAge: m.now - p.statusAt, Leaving: p.leaving,
 		})
 	}
 	return v

@@ -80,7 +80,7 @@ func describeCluster(v *view.View) status.Doc {
 	d.Backups, d.LastBackups, d.Risks, d.Planned = backupStatus(v), lastBackups(v), risks(v), plannedWork(v)
 	d.Redundant, d.OneCopy, d.Update, d.Upgrade, d.Waits = redundant(v), v.OneCopy(), updateStatus(s), upgradeStatus(v), commitWait(v)
 	d.Restore, d.Progress = restoreStatus(v), cmp.Or(upgradeProgress(v), restoreProgress(v))
-	d.Redundancy = redundancy(v)
+	d.Redundancy, d.ReplaceCommand = redundancy(v), replaceCommand(v.DeployScript, d.Members)
 	if d.Redundant {
 		d.Caveat = redundancyCaveat(s)
 	}
@@ -309,6 +309,7 @@ func primaryChanges(v *view.View) []status.Change {
 	out := make([]status.Change, 0, len(s.Epochs))
 	for i, e := range s.Epochs {
 		c := status.Change{Epoch: uint64(e.Epoch), Primary: v.Label(e.Primary), Down: formatTime(e.Down), Served: formatTime(e.Served), MayLack: e.Lossy}
+		c.Machine = v.Machines[e.Primary]
 		if i > 0 {
 			before := s.Epochs[i-1].Primary
 			c.Before, c.Why = v.Label(before), s.WhyElected(e.Epoch, e.Cause, v.NameOf(before))
@@ -340,6 +341,7 @@ func allOutages(v *view.View) []status.Change {
 			}
 			name := v.Label(e.Primary)
 			c := status.Change{Epoch: uint64(e.Epoch), Primary: name, Before: name, Why: i.Cause.Describe(v.NameOf(e.Primary)), Down: formatTime(i.Down), Served: formatTime(i.Served)}
+			c.Machine = changes[n].Machine
 			if i.Down > 0 {
 				c.OutageMS = new(i.Served - i.Down)
 			}

@@ -68,7 +68,7 @@ func gateways(v *view.View) []status.Gateway {
 			p.Leads, p.Refused = knownLabel(p.Leads, gatewayPortLabels), refused
 			to.Ports = append(to.Ports, status.GatewayPort(p))
 		}
-		to.OtherVersions = differingVersions(v, g)
+		to.OtherVersions, to.Machine = differingVersions(v, g), keepHostCharacters(g.Machine, ":")
 		to.Pinned, to.NoSpares = knownCounts(g.Pinned, view.PinLabels), knownCounts(g.NoSpares, noSparesLabels)
 		for _, l := range g.Limits {
 			to.Limits = append(to.Limits, gatewayLimit(l))
@@ -110,13 +110,18 @@ func gatewayLimit(l view.GatewayLimit) status.GatewayLimit {
 }
 
 func sanitizeHostname(reported string) string {
+	return cmp.Or(keepHostCharacters(reported, ""), "unknown")
+}
+
+// keepHostCharacters leaves the characters of a host name, and those of more.
+func keepHostCharacters(reported, more string) string {
 	name := strings.Map(func(r rune) rune {
-		if (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || strings.ContainsRune("-._", r) {
+		if (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || strings.ContainsRune("-._"+more, r) {
 			return r
 		}
 		return -1
 	}, reported)
-	return cmp.Or(name[:min(len(name), hostnameMax)], "unknown")
+	return name[:min(len(name), hostnameMax)]
 }
 
 func gatewayMetrics() []metric {

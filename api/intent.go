@@ -58,9 +58,9 @@ func risks(v *view.View) (all []string) {
 
 // onOneMachine reports whether all nodes with data are known to run on one kernel. Nothing is known of a node without a link.
 func onOneMachine(v *view.View) bool {
-	machineOf := map[cluster.Incarnation]string{v.Self: v.Machine}
+	machineOf := map[cluster.Incarnation]string{v.Self: v.Kernel}
 	for _, p := range v.Peers {
-		machineOf[p.Inc] = p.Machine
+		machineOf[p.Inc] = p.Kernel
 	}
 	var machines []string
 	for _, m := range v.State.Members {

@@ -60,14 +60,14 @@ func TestOneMachine(t *testing.T) {
 	}{
 		"all":                      {func(*view.View) {}, "[one_machine local_backups]"},
 		"backups elsewhere":        {func(v *view.View) { v.Local.Archive.OnDisk = false }, "[one_machine]"},
-		"a standby elsewhere":      {func(v *view.View) { v.Peers[0].Machine = "b" }, "[]"},
-		"a standby does not tell":  {func(v *view.View) { v.Peers[1].Machine = "" }, "[]"},
-		"no node tells":            {func(v *view.View) { v.Machine, v.Peers[0].Machine, v.Peers[1].Machine = "", "", "" }, "[]"},
-		"a read replica elsewhere": {func(v *view.View) { v.State.Members[2].Learner, v.Peers[1].Machine = true, "b" }, "[]"},
-		"a witness elsewhere":      {func(v *view.View) { v.State.Members[2].Witness, v.Peers[1].Machine = true, "b" }, "[one_machine local_backups]"},
+		"a standby elsewhere":      {func(v *view.View) { v.Peers[0].Kernel = "b" }, "[]"},
+		"a standby does not tell":  {func(v *view.View) { v.Peers[1].Kernel = "" }, "[]"},
+		"no node tells":            {func(v *view.View) { v.Kernel, v.Peers[0].Kernel, v.Peers[1].Kernel = "", "", "" }, "[]"},
+		"a read replica elsewhere": {func(v *view.View) { v.State.Members[2].Learner, v.Peers[1].Kernel = true, "b" }, "[]"},
+		"a witness elsewhere":      {func(v *view.View) { v.State.Members[2].Witness, v.Peers[1].Kernel = true, "b" }, "[one_machine local_backups]"},
 	} {
 		v := onPrimary()
-		v.Machine, v.Peers[0].Machine, v.Peers[1].Machine, v.Local.Archive.OnDisk = "a", "a", "a", true
+		v.Kernel, v.Peers[0].Kernel, v.Peers[1].Kernel, v.Local.Archive.OnDisk = "a", "a", "a", true
 		c.change(v)
 		d := Public(v)
 		if got := fmt.Sprint(d.Risks); got != c.want || !d.Redundant || len(d.Problems) > 0 || verdict.Of(d).Level != verdict.Healthy {

@@ -61,7 +61,7 @@ func member(v *view.View, name cluster.NodeName, inc cluster.Incarnation) status
 	if inc != 0 {
 		m.Incarnation = inc.String()
 	}
-	m.Joining = isFutureVoter(v, inc)
+	m.Machine, m.Joining = v.Machines[inc], isFutureVoter(v, inc)
 	m.Streaming = v.Streaming(inc)
 	m.Sync = m.Streaming && v.Sync(inc)
 	if bytes, known := v.Lag(inc); known {
@@ -94,7 +94,7 @@ func member(v *view.View, name cluster.NodeName, inc cluster.Incarnation) status
 		m.Said, m.Scrub, m.DataCopy = s.Said, scrubStatus(s.Scrub), s.DataCopy
 	}
 	if p := v.Peer(inc); m.State == status.StateUnreachable && p != nil && p.Status != nil {
-		m.UnreachableS = int64(p.StatusAge.Seconds())
+		m.UnreachableS, m.Stopped = int64(p.StatusAge.Seconds()), p.Leaving
 	}
 	m.LinkRefused = m.State == status.StateUnreachable && slices.Contains(v.Refusals, name)
 	m.WALKept = retainedWAL(v, inc, m)

@@ -23,6 +23,9 @@ func reportedProblems(v *view.View) (all cluster.Problems) {
 			return
 		}
 		l := nodeProblems(s, v.Time)
+		if len(v.Gateways) > 0 { // one has returned since that node last looked
+			l = slices.DeleteFunc(l, func(p cluster.Problem) bool { return p.Code == cluster.ProblemGatewayAway })
+		}
 		l.Add(cluster.ProblemClock, cluster.SeverityError, wrongClock(v, inc), "Synchronize the machines' clocks with NTP: now() and a restore to a time depend on them")
 		if inc == v.ServingPrimary() {
 			l = append(l, backupProblems(s, v.Time)...)

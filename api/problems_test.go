@@ -64,8 +64,8 @@ func TestProblemsOverHalfALink(t *testing.T) {
 // TestEveryTextIsRedacted: whoever adds a text to the status either redacts it, or lists it here as one that never
 // holds an error.
 func TestEveryTextIsRedacted(t *testing.T) {
-	harmless := strings.Fields(`ArchivedLSN At Before By Cause Caveat Checked Cluster ClusterName Code Command DiskLeft Doing Down Encrypted EncryptedSince Ended For From Held Host Incarnation Lacking LSN Last Leader Leads Mode Name Node
-		OtherVersions PendingRestart Phase Planned Primary Redundancy Remedy Repaired Restorable Risks Role Rule Served Set Severity Since Source State Summary To Tried Turns Update Version WayOut What Witnesses`)
+	harmless := strings.Fields(`ArchivedLSN At Before By Cause Caveat Checked Cluster ClusterName Code Command DiskLeft Doing Down Encrypted EncryptedSince Ended For From Held Host Incarnation Lacking LSN Last Leader Leads Machine Mode Name Node
+		OtherVersions PendingRestart Phase Planned Primary Redundancy Remedy Repaired ReplaceCommand Restorable Risks Role Rule Served Set Severity Since Source State Summary To Tried Turns Update Version WayOut What Witnesses`)
 	var fill func(v reflect.Value, field string)
 	fill = func(v reflect.Value, field string) {
 		switch kind := v.Kind(); {

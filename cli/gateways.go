@@ -50,7 +50,7 @@ func renderGateways(all []status.Gateway) string {
 		for _, n := range t.Refused {
 			refused += n
 		}
-		rows = append(rows, []string{g.Name, cmp.Or(g.Address, none), strconv.Itoa(t.Clients), strconv.Itoa(t.Waiting), strconv.FormatUint(refused, 10)})
+		rows = append(rows, []string{g.Name, cmp.Or(g.Machine, g.Address, none), strconv.Itoa(t.Clients), strconv.Itoa(t.Waiting), strconv.FormatUint(refused, 10)})
 	}
 	return "\n" + renderTable(rows, widthMax) + renderCounts("refused so far: ", total(ports(all)).Refused) +
 		renderCounts("sessions that a failover would end: ", pinned) + renderCounts("sessions without spare logins: ", noSpares) + limits

@@ -16,6 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/command"
+	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
 // `pgquorum history` lists the changes of primary, and `pgquorum explain` tells of one why it happened, how long the
@@ -98,7 +99,11 @@ const reasonMin = 24
 func renderChanges(list []status.Change) string {
 	rows, reasons := [][]string{{"PRIMARY", "SINCE (UTC)", "OUTAGE", "EPOCH"}}, []string{"WHY"}
 	for _, h := range list {
-		rows, reasons = append(rows, []string{h.Primary, formatTime(h.Served), outage(h), fmt.Sprint(h.Epoch)}), append(reasons, changeReason(h))
+		reason := changeReason(h)
+		if h.Machine != "" { // a column would leave no room for the reason
+			reason = strings.TrimSuffix("on "+h.Machine+": "+reason, ": "+none)
+		}
+		rows, reasons = append(rows, []string{h.Primary, formatTime(h.Served), outage(h), fmt.Sprint(h.Epoch)}), append(reasons, reason)
 	}
 	lines := strings.Split(renderTable(rows, widthMax-reasonMin-2), "\n")[:len(rows)]
 	width := 0
@@ -226,7 +231,7 @@ var eventNames = map[string]string{
 func renderExplanation(d status.Doc, h status.Change, without ...string) string {
 	var b strings.Builder
 	head := func(key, text string) { b.WriteString(wrap(fmt.Sprintf("%-9s ", key), text)) }
-	head("primary", h.Primary+", in epoch "+fmt.Sprint(h.Epoch))
+	head("primary", view.WithMachine(h.Primary, h.Machine)+", in epoch "+fmt.Sprint(h.Epoch))
 	if h.Before != "" {
 		head("before", h.Before)
 	}

@@ -265,6 +265,9 @@ func memberRows(d status.Doc, verbose bool) [][]string {
 	if verbose {
 		rows[0] = []string{"NAME", "ROLE", "STATE", "TL", "LSN", "LAG", "SYNC", "LEASE", "EPOCH"}
 	}
+	if d.HasSeveralMachines() {
+		rows[0] = append(rows[0], "MACHINE")
+	}
 	for _, m := range d.Members {
 		cells := memberCells(m)
 		cells["STATE"] = stateWord(d, m)
@@ -279,7 +282,7 @@ func memberRows(d status.Doc, verbose bool) [][]string {
 
 // memberCells returns what is known of a member, by column.
 func memberCells(m status.Member) map[string]string {
-	r := map[string]string{"NAME": m.Name, "ROLE": m.Role, "LSN": m.LSN, "SYNC": "no"}
+	r := map[string]string{"NAME": m.Name, "ROLE": m.Role, "LSN": m.LSN, "SYNC": "no", "MACHINE": m.Machine}
 	if m.Joining {
 		r["ROLE"] = "joining"
 	}

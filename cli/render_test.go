@@ -41,6 +41,12 @@ func verdictDocs() map[string]status.Doc {
 			d.Redundant, d.Planned = false, "switchover" // which does not excuse it
 			d.Members[2] = status.Member{Name: "pg3", Role: status.RoleStandby, State: status.StateUnreachable, UnreachableS: 21, WhyNot: "no link for 21s: connection refused"}
 		},
+		"lost-machine": func(d *status.Doc) {
+			d.Redundant, d.ReplaceCommand = false, "pgquorum-db/deploy --hosts 10.0.0.1,10.0.0.2,NEW_ADDRESS"
+			d.Members[2] = status.Member{Name: "pg3", Role: status.RoleStandby, State: status.StateUnreachable, UnreachableS: 21, WhyNot: "no link for 21s: no route to host"}
+			d.Members[0].Machine, d.Members[1].Machine, d.Members[2].Machine = "10.0.0.1", "10.0.0.2", "10.0.0.3"
+			d.Gateways = []status.Gateway{{Name: "gateway-pg1", Address: "172.18.0.4", Machine: "10.0.0.1"}}
+		},
 		"switchover": func(d *status.Doc) {
 			*d = chosen(*d)
 			d.Planned = "switchover"

@@ -45,6 +45,7 @@ const (
 	ProblemTaskFailed     ProblemCode = "task_failed"
 	ProblemClientsRefused ProblemCode = "clients_refused"
 	ProblemGatewayGone    ProblemCode = "gateway_gone"
+	ProblemGatewayAway    ProblemCode = "gateway_away"
 	ProblemFollowFailing  ProblemCode = "follow_failing"
 	ProblemClock          ProblemCode = "clock_differs"
 )

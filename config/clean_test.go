@@ -37,7 +37,7 @@ func filesOf(files map[string]string) func(string) ([]byte, error) {
 var samples = map[string]string{
 	peersVar: "pg1,pg2,pg3", secretVar: goodSecret, secretAlsoVar: "Also-" + goodSecret, gatewayKeyVar: "Key-" + goodSecret, apiTokenVar: "Token-" + goodSecret,
 	nodeVar: "pg2", "PGQUORUM_STATE_DIR": "/Vol/state", "PGQUORUM_ADVERTISE": "pg2.example", "PGQUORUM_LISTEN": "fd00::a",
-	"PGQUORUM_SWARM_SERVICE": "Shop_pg", "PGQUORUM_ORIGINAL_NODE": "pg1", "PGQUORUM_PASTED": "1.0.0",
+	"PGQUORUM_SWARM_SERVICE": "Shop_pg", "PGQUORUM_ORIGINAL_NODE": "pg1", "PGQUORUM_PASTED": "1.0.0", machineVar: "10.0.0.2", "PGQUORUM_DEPLOY_SCRIPT": "pgquorum-Db/deploy",
 	backupVar: "s3://bucket/Shop?endpoint=store", restoreFromVar: "file:///Backup", "PGQUORUM_RESTORE": "3f9a-18@2026-12-17T05:59:00Z",
 	"AWS_ACCESS_KEY_ID": "Id", "AWS_SECRET_ACCESS_KEY": "Key", "AWS_SESSION_TOKEN": "Token", "PGQUORUM_HBA_REPLICATION": "samenet,my_host",
 	"PGQUORUM_ADMIT":       "192.0.2.7,10.0.0.0/8",

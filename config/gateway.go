@@ -20,6 +20,7 @@ const (
 	gatewayCertVar    = "PGQUORUM_GATEWAY_TLS_CERT_FILE"
 	gatewayCertKeyVar = "PGQUORUM_GATEWAY_TLS_KEY_FILE"
 	gatewaySocketsVar = "PGQUORUM_GATEWAY_SOCKETS"
+	machineVar        = "PGQUORUM_MACHINE"
 )
 
 // gatewayVars are the variables that a gateway reads. It ignores the others, so that it can share a node's environment.
@@ -27,7 +28,7 @@ var gatewayVars = []string{
 	gatewayCertVar, gatewayCertKeyVar,
 	peersVar, gatewayKeyVar, "PGQUORUM_GATEWAY_HBA", "PGQUORUM_GATEWAY_LOGICAL_MARKERS", "PGQUORUM_GATEWAY_MAX_LAG", "PGQUORUM_GATEWAY_OUTCOMES",
 	"PGQUORUM_GATEWAY_SPARES", "PGQUORUM_GATEWAY_TLS", "PGQUORUM_GATEWAY_WAIT", "PGQUORUM_RAFT_PORT", "PGQUORUM_LOG_LEVEL", "PGQUORUM_LOG_FORMAT",
-	gatewaySocketsVar, "PGQUORUM_GATEWAY_NAME",
+	gatewaySocketsVar, "PGQUORUM_GATEWAY_NAME", machineVar,
 }
 
 // IsOnlyForNodes reports whether a variable is one of pgquorum's that nothing needs in a gateway's container: neither the gateway,
@@ -75,6 +76,9 @@ func ParseGateway(environ []string, readFile func(string) ([]byte, error)) (Conf
 }
 
 func (p *parser) validateGatewayOptions() {
+	if p.cfg.Machine != "" && !IsCertName(p.cfg.Machine) {
+		p.fail(machineVar, "for example 10.0.0.2", "is %s, which is neither a host name nor an address", p.cfg.Machine)
+	}
 	p.requireOneOf("PGQUORUM_GATEWAY_TLS", p.cfg.GatewayTLS, "allow", TLSRequire)
 	switch cert, key := p.cfg.GatewayCertFile != "", p.cfg.GatewayCertKey != ""; {
 	case cert && !key:

@@ -134,7 +134,7 @@ func newGateway(o gatewayproc.ChildConfig, opt gateway.Options, log *slog.Logger
 	}
 	return gateway.New(gateway.Options{
 		NodeEvents: opt.NodeEvents, PassesEncryption: opt.PassesEncryption, Advice: opt.Advice, Listening: opt.Listening,
-		Version: version, Postgres: opt.Postgres,
+		Version: version, Postgres: opt.Postgres, Machine: opt.Machine,
 		Spares: o.Spares, Outcomes: o.Outcomes, DecodableMarkers: o.DecodableMarkers, AddressFile: o.AddressFile,
 		Name: cmp.Or(opt.Name, name), Nodes: o.Nodes, Wait: o.Wait, MaxLag: o.MaxLag, Log: log, TLSOnly: o.TLSOnly, HBA: o.HBA,
 		TLS: func(n cluster.NodeName) *tls.Config { return o.Identity().ClientTLS(n) }, Key: func() string { return o.Identity().Fingerprint },
@@ -155,7 +155,7 @@ func runGateway(ctx context.Context, cfg config.Config, env []string, reread sec
 		s := keys.Current()
 		return &gatewayproc.Identity{Identity: s.Gateway, Fingerprint: s.Gateways.Current.Fingerprint()}
 	}
-	opt := gateway.Options{Name: cfg.GatewayName, Postgres: config.DeclaredPostgres(env), NodeEvents: make(chan struct{}, 1), Listening: follow}
+	opt := gateway.Options{Name: cfg.GatewayName, Machine: cfg.Machine, Postgres: config.DeclaredPostgres(env), NodeEvents: make(chan struct{}, 1), Listening: follow}
 	nodes := sockets.Nodes{Dir: cfg.GatewaySockets}
 	var primaryTLS sockets.PrimaryTLS
 	// Without a certificate of its own, a gateway in a server's place does about TLS what the primary does.

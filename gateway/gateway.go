@@ -45,7 +45,7 @@ type Options struct {
 	Wait  time.Duration                      // how long a new client waits for a server
 	Log   *slog.Logger
 
-	Version, Postgres string // for the nodes' status; see view.Gateway
+	Version, Postgres, Machine string // for the nodes' status; see view.Gateway
 
 	AddressFile string // keeps the addresses of the nodes across restarts; may be empty
 

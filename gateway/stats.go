@@ -38,7 +38,7 @@ func (g *Gateway) stats() *view.Gateway {
 	// A running preparation for a switchover counts as an open transaction. alone counts the sessions without a server,
 	// which the machine does not know.
 	v, alone := &view.Gateway{Name: g.opt.Name, Open: g.preparing, HBA: g.opt.HBA}, [numPorts]int{}
-	v.Version, v.Postgres = g.opt.Version, g.opt.Postgres
+	v.Version, v.Postgres, v.Machine = g.opt.Version, g.opt.Postgres, g.opt.Machine
 	v.Commits = view.InterruptedCommits{Committed: g.losses.committed, NotCommitted: g.losses.notCommitted, Unknown: g.losses.inDoubt}
 	// The path is whether new connections reach the primary (pathcheck.go).
 	v.Path = g.path.report(time.Now())

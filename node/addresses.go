@@ -41,6 +41,7 @@ func (k *links) openBook() {
 		}
 	}
 	k.book.Open(filepath.Join(k.n.opt.Postgres.StateDir, "addresses.json"), hosts, k.n.log)
+	k.machines.open(filepath.Join(k.n.opt.Postgres.StateDir, "machines.json"))
 }
 
 // otherAddresses is called by the transport (PROTOCOL 9.16).

@@ -22,6 +22,8 @@ type apiNode struct{ n *node }
 func (a apiNode) View() *view.View {
 	v := a.observe()
 	v.ClusterName, v.Project = a.n.opt.Config.GivenNames()
+	v.Machines, v.DeployScript = a.n.links.machines.all(), a.n.opt.Config.DeployScript
+	v.Machines[a.n.opt.Agent.Self] = a.n.opt.Config.Machine
 	v.Postgres = config.DeclaredPostgres(a.n.opt.Postgres.Env)
 	if a.n.opt.LogQueue != nil {
 		v.DroppedLogLines = a.n.opt.LogQueue.Dropped().Total
@@ -77,9 +79,9 @@ func (a apiNode) observe() *view.View {
 	}
 	for i := range v.Peers {
 		p := &v.Peers[i]
-		p.Version, p.Machine, p.Host = hellos[p.Inc].Version, hellos[p.Inc].HostBootID, at[p.Inc]
+		p.Version, p.Kernel, p.Host = hellos[p.Inc].Version, hellos[p.Inc].HostBootID, at[p.Inc]
 	}
-	v.Machine = n.opt.KernelBoot
+	v.Kernel = n.opt.KernelBoot
 	v.Time, v.Local.AheadMS = time.Now(), n.links.clocks.ahead(Now())
 	v.Applied = n.fsm.Applied() // the agent does not see the key-value store's entries
 	v.Unreached, v.Refusals, v.Gateways = n.tr.Load().Unreached(), n.tr.Load().Refusals(), n.gateways.Gateways()

@@ -35,7 +35,7 @@ func (n *node) hello() transport.Hello {
 		Name: n.opt.Agent.Name, Cluster: *n.clusterID.Load(), Node: n.opt.Agent.Self, Boot: n.opt.Agent.Boot, Boots: n.opt.Agent.Boots,
 		HostBootID: n.opt.KernelBoot, PID1: n.opt.PID1, Program: n.opt.Agent.Program, Needs: needs, Former: former, Demoted: n.demotion.last,
 		Address: net.JoinHostPort(n.opt.Config.Advertise, strconv.Itoa(n.opt.Config.Self.Port)), Reached: n.links.book.All(),
-		DataMount: n.mount.report(),
+		DataMount: n.mount.report(), Machine: n.opt.Config.Machine,
 	}
 }
 

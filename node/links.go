@@ -32,6 +32,8 @@ type links struct {
 	book   addressbook.Book
 	clocks peerClocks
 
+	machines machineBook
+
 	mu              sync.Mutex
 	agentLoop       *agent.Loop
 	up              map[linkKey]agent.LinkUp
@@ -136,6 +138,7 @@ func (k *links) post(e agent.Event) {
 
 // LinkUp is called by the transport.
 func (k *links) LinkUp(e transport.LinkUp) {
+	k.machines.learn(e.Peer.Node, e.Peer.Machine)
 	k.recordLink(e.Peer, e.Dialled, 1)
 	if e.Dialled {
 		k.remember(e.Peer.Name, e.RemoteAddress)

@@ -104,7 +104,7 @@ func TestMonitorFunctions(t *testing.T) {
 			got = append(got, f.name)
 		}
 	}
-	if want := "status members problems leader health history events explain log_stats operation config_status maintenance"; strings.Join(got, " ") != want {
+	if want := "status members machines problems leader health history events explain log_stats operation config_status maintenance"; strings.Join(got, " ") != want {
 		t.Error(got)
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 // version is the extension's version. Increase it with the first change to the script after a release, so that ALTER
 // EXTENSION pgquorum UPDATE applies it.
-const version = 4
+const version = 5
 
 //go:embed extension/pgquorum.sql
 var script []byte

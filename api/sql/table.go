@@ -42,6 +42,7 @@ var functions = sync.OnceValue(func() []function {
 	list := []function{
 		viewFunction("status", "the cluster as this node sees it", nil, func(v *view.View, _ uint64) []status.Doc { return []status.Doc{api.Public(v)} }),
 		viewFunction("members", "all nodes and their problems", nil, func(v *view.View, _ uint64) []status.Member { return api.Public(v).Members }),
+		viewFunction("machines", "the address of each node's machine, if it is known", nil, machines),
 		viewFunction("problems", "what is wrong with the cluster and its nodes", nil, problems),
 		viewFunction("leader", "the raft leader, which need not be the primary", nil, leader),
 		viewFunction("health", "whether this node serves or streams, and if not, why", nil, health),
@@ -192,6 +193,18 @@ func explain(v *view.View, epoch uint64) []explainRow {
 }
 
 // logStatsRow is a member's position in the raft log.
+type machineRow struct {
+	Node    string `json:"node"`
+	Address string `json:"address"`
+}
+
+func machines(v *view.View, _ uint64) (out []machineRow) {
+	for _, m := range api.Public(v).Members {
+		out = append(out, machineRow{m.Name, m.Machine})
+	}
+	return out
+}
+
 type logStatsRow struct {
 	Node    string  `json:"node"`
 	Leads   bool    `json:"leads"`

@@ -97,7 +97,7 @@ func (d *Doc) clusterProblems() (l cluster.Problems) {
 		if d.Redundancy == "unknown" {
 			verdict = "not known to be redundant"
 		}
-		l.Add(cluster.ProblemNotRedundant, severity, d.Primary+" is the primary, but the cluster is "+verdict, "pgquorum status shows why")
+		l.Add(cluster.ProblemNotRedundant, severity, d.Primary+" is the primary, but the cluster is "+verdict+d.absentMachines(), "pgquorum status shows why")
 	}
 	if d.Update != "" {
 		l.Add(cluster.ProblemUpdate, cluster.SeverityWarning, "the update is "+d.Update, "start every node with the same image")
@@ -106,6 +106,16 @@ func (d *Doc) clusterProblems() (l cluster.Problems) {
 		l.Add(cluster.ProblemBackupPartial, cluster.SeverityWarning, d.Backups.Lacking, "")
 	}
 	return l
+}
+
+// absentMachines continues a sentence with the unreachable nodes whose machines are known.
+func (d *Doc) absentMachines() (text string) {
+	for _, m := range d.Members {
+		if m.State == StateUnreachable && m.Machine != "" {
+			text += "; " + m.WithMachine() + " is unreachable"
+		}
+	}
+	return text
 }
 
 func memberProblems(m Member) (l cluster.Problems) {

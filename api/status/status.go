@@ -36,6 +36,8 @@ type Doc struct {
 
 	Progress string `json:"progress,omitempty"` // How far an upgrade or a restore is. Absent unless one is under way.
 
+	ReplaceCommand string `json:"replace_command,omitempty"` // In a spread project, the command that replaces the machines of unreachable nodes. Words in capitals are placeholders.
+
 	Problems cluster.Problems `json:"problems,omitzero"` // All that is wrong with the cluster and its reachable nodes.
 
 	Redundancy string `json:"redundancy,omitempty"`        // yes, no, or unknown while it would rest on a stale check. Absent outside a cluster.
@@ -172,6 +174,9 @@ type Member struct {
 	UnreachableS int64 `json:"unreachable_s,omitempty"` // Seconds since it was last heard. Absent if it is reachable, or if that is unknown.
 	LinkRefused  bool  `json:"link_refused,omitempty"`  // It runs, but is unreachable because it or the answering node refuses the link.
 
+	Stopped bool   `json:"stopped,omitempty"` // It is unreachable, and had announced that it stops.
+	Machine string `json:"machine,omitempty"` // Its PGQUORUM_MACHINE, which is its address in a spread project. Absent if unknown.
+
 	TaskNote    string `json:"task_note,omitempty"`    // The progress of its task alone.
 	NotCompared string `json:"not_compared,omitempty"` // Why its image could not be compared with the data. Local socket only.
 
@@ -202,6 +207,8 @@ type Gateway struct {
 	Name    string        `json:"name"`              // The container's hostname. Not unique.
 	Address string        `json:"address,omitempty"` // The address that it connects from. Local socket only.
 	Ports   []GatewayPort `json:"ports"`
+
+	Machine string `json:"machine,omitempty"` // Its PGQUORUM_MACHINE, as for a node.
 
 	OtherVersions []string `json:"other_versions,omitempty"` // Of what it has another version than the node that answers: pgquorum, or postgres in its image.
 
@@ -293,6 +300,8 @@ type Change struct {
 	OutageMS *int64 `json:"outage_ms,omitempty"` // The time from down to served.
 	MayLack  bool   `json:"may_lack,omitempty"`  // Commits acknowledged before the change may be lost.
 	Planned  bool   `json:"planned,omitempty"`   // It was a restore or an undo, or a switchover or an upgrade that lost nothing.
+
+	Machine string `json:"machine,omitempty"` // That of the primary. Absent if unknown.
 }
 
 // Timing is how long one step took.

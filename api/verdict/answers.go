@@ -9,6 +9,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
 // The short answers at the top of the status: which node is the primary, how far back the backups reach, and whether
@@ -22,6 +23,8 @@ import (
 func describePrimary(d status.Doc) string {
 	chosen := slices.IndexFunc(d.Members, func(m status.Member) bool { return m.Role == status.RolePrimary })
 	switch {
+	case d.Primary != "" && d.HasSeveralMachines():
+		return view.WithMachine(d.Primary, d.MachineOf(d.Primary))
 	case d.Primary != "":
 		return d.Primary
 	case d.Phase == status.PhaseFollowing:

@@ -166,9 +166,9 @@ func absentNodes(d status.Doc) (all []Finding) {
 }
 
 func absentNode(d status.Doc, m status.Member) Finding {
-	f := Finding{Level: Error, Label: m.Name + ": ", Text: m.WhyNot, gist: m.Name + " is unreachable"}
+	f := Finding{Level: Error, Label: m.WithMachine() + ": ", Text: m.WhyNot, gist: m.WithMachine() + " is unreachable"}
 	if m.UnreachableS > 0 {
-		f.gist = m.Name + " has been unreachable for " + formatSeconds(m.UnreachableS)
+		f.gist = m.WithMachine() + " has been unreachable for " + formatSeconds(m.UnreachableS)
 	}
 	if forming(d) {
 		f.Level = Warning
@@ -178,14 +178,20 @@ func absentNode(d status.Doc, m status.Member) Finding {
 	if costsRedundancy { // with this code, clusterFinding does not report the lack of redundancy again
 		f.Code = cluster.ProblemNotRedundant
 	}
+	repair := start
+	if d.ReplaceCommand != "" {
+		repair += ". If its machine is lost, replace it with `" + d.ReplaceCommand + "`"
+	} else if costsRedundancy {
+		repair += ". If its disk is lost, start it with an empty volume"
+	}
 	switch {
 	case m.LinkRefused && costsRedundancy: // the reason for a refusal has its remedy
 		f.Remedy = risk
 	case m.LinkRefused:
 	case costsRedundancy:
-		f.Remedy = start + ". If its disk is lost, start it with an empty volume. " + risk
+		f.Remedy = repair + ". " + risk
 	default:
-		f.Remedy = start
+		f.Remedy = repair
 	}
 	return f
 }

@@ -101,6 +101,8 @@ func judge(d status.Doc, all []Finding) (Level, string) {
 		return Warning, "is not ready yet on " + d.Node
 	case d.Planned != "":
 		return Planned, cmp.Or(plannedWords[d.Planned], "is carrying out a command")
+	case len(d.Problems.With(cluster.ProblemGatewayAway)) > 0: // it does not "work" for clients
+		return Warning, "has no gateway at the moment"
 	case worst.Level == Warning:
 		return Warning, "works, with a warning: " + worst.gist
 	case d.Phase == status.PhaseFollowing:

@@ -24,6 +24,7 @@ type Gateway struct {
 
 	Version  string `json:"version,omitempty"`  // of its program; 0.4.0 sends none
 	Postgres string `json:"postgres,omitempty"` // like View.Postgres, of its own image
+	Machine  string `json:"machine,omitempty"`  // its PGQUORUM_MACHINE
 
 	Pinned map[string]int `json:"pinned,omitempty"` // failover-safe sessions that a failover would end, by one of PinLabels
 

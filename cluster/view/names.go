@@ -32,3 +32,11 @@ func (v *View) Label(inc cluster.Incarnation) string {
 	}
 	return string(v.NameOf(inc))
 }
+
+// WithMachine adds the machine of a node to its name, if that is known.
+func WithMachine[Name ~string](name Name, machine string) string {
+	if machine == "" {
+		return string(name)
+	}
+	return string(name) + " (" + machine + ")"
+}

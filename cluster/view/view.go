@@ -23,12 +23,15 @@ type View struct {
 	Name    cluster.NodeName
 	Self    cluster.Incarnation
 	Version string
-	Machine string // the boot ID of its kernel, which the containers of a machine share; empty: unknown
+	Kernel  string // the boot ID of its kernel, which the containers of a machine share; empty: unknown
 
 	Postgres string // the exact version that its image declares; empty: none
 
 	ClusterName string // PGQUORUM_CLUSTER, unless it is the default
 	Project     string // of Compose; empty: unknown
+
+	Machines     map[cluster.Incarnation]string // the PGQUORUM_MACHINE of the nodes that have one, also of absent and former ones
+	DeployScript string                         // its path in a spread project; empty in any other
 
 	Forming string // what the node waits for before it is part of a cluster
 	Plain   bool   // Postgres runs as it would without pgquorum, and Forming says why (PROTOCOL 27.6)
@@ -80,7 +83,8 @@ type Peer struct {
 	StatusAge time.Duration
 	Version   string // of the program at the other end of the link
 	Host      string // at which this node reaches it; empty: unknown
-	Machine   string // as in View; empty without a link
+	Kernel    string // as in View; empty without a link
+	Leaving   bool   // the last that was heard of it is that it stops
 }
 
 // Peer is what is known of another node; nil: nothing.

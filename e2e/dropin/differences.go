@@ -38,13 +38,18 @@ var Differences = []Difference{
 +-rw-r--r-- 0:0 SIZE SHARE/extension/pgquorum--1--2.sql
 +-rw-r--r-- 0:0 SIZE SHARE/extension/pgquorum--1--3.sql
 +-rw-r--r-- 0:0 SIZE SHARE/extension/pgquorum--1--4.sql
++-rw-r--r-- 0:0 SIZE SHARE/extension/pgquorum--1--5.sql
 +-rw-r--r-- 0:0 SIZE SHARE/extension/pgquorum--1.sql
 +-rw-r--r-- 0:0 SIZE SHARE/extension/pgquorum--2--3.sql
 +-rw-r--r-- 0:0 SIZE SHARE/extension/pgquorum--2--4.sql
++-rw-r--r-- 0:0 SIZE SHARE/extension/pgquorum--2--5.sql
 +-rw-r--r-- 0:0 SIZE SHARE/extension/pgquorum--2.sql
 +-rw-r--r-- 0:0 SIZE SHARE/extension/pgquorum--3--4.sql
++-rw-r--r-- 0:0 SIZE SHARE/extension/pgquorum--3--5.sql
 +-rw-r--r-- 0:0 SIZE SHARE/extension/pgquorum--3.sql
++-rw-r--r-- 0:0 SIZE SHARE/extension/pgquorum--4--5.sql
 +-rw-r--r-- 0:0 SIZE SHARE/extension/pgquorum--4.sql
++-rw-r--r-- 0:0 SIZE SHARE/extension/pgquorum--5.sql
 +-rw-r--r-- 0:0 SIZE SHARE/extension/pgquorum.control`},
 			{Says: "the processes of the container, with their users", Diff: "+pgquorum"},
 		},

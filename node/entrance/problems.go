@@ -70,10 +70,14 @@ func (r *Roster) Problems(s Situation) (l cluster.Problems) {
 	}
 	isPrimary := s.hasLasted(s.ServingSince) // until then, gateways may still describe the outage before
 	if len(linked) == 0 {
-		if !isPrimary || mayReturn {
-			return nil
+		if isPrimary && !mayReturn {
+			return problemsWithoutGateways(s, gone)
 		}
-		return problemsWithoutGateways(s, gone)
+		// A restart takes less than patience, and must raise no alarm. But the cluster is not healthy meanwhile.
+		if !s.ServingSince.IsZero() && len(r.Entries) > 0 {
+			l.Add(cluster.ProblemGatewayAway, cluster.SeverityWarning, "no gateway is linked to let clients in", "Unless one is restarting, start its container")
+		}
+		return l
 	}
 
 	if isPrimary {

@@ -71,13 +71,32 @@ func TestGatewaysStartedTogetherReplaceNone(t *testing.T) {
 	s.pass(patience, named("b"), "the gateway a is gone")
 }
 
+// TestGatewayOfReplacedMachine: a machine that was replaced comes back for a minute. Its gateway has the name of its successor's.
+func TestGatewayOfReplacedMachine(t *testing.T) {
+	s := newStory(t)
+	former, present := view.Gateway{Name: "gateway-db1", Address: "192.0.2.1"}, view.Gateway{Name: "gateway-db1", Address: "192.0.2.4", Machine: "192.0.2.4"}
+	s.pass(time.Hour, []view.Gateway{present}, "")
+	s.pass(time.Minute, []view.Gateway{present, former}, "")
+	s.pass(patience, []view.Gateway{present}, "")
+}
+
+// TestNewPrimaryWithoutGateway: a failover does not make a cluster healthy that clients cannot reach.
+func TestNewPrimaryWithoutGateway(t *testing.T) {
+	s := newStory(t)
+	s.pass(time.Hour, named("db"), "")
+	s.pass(time.Minute, nil, "critical")
+	s.ServingSince = s.Now
+	s.pass(time.Second, nil, "warning: no gateway is linked")
+}
+
 func TestExpectedGateway(t *testing.T) {
 	s := newStory(t)
 	s.Expected, s.ServingSince = true, s.Now
 	s.pass(patience-time.Second, nil, "")
 	s.pass(time.Second, nil, "critical: no gateway is there")
 	s.pass(time.Second, named("db"), "")
-	s.pass(patience-time.Second, nil, "")
+	s.pass(0, nil, "warning: no gateway is linked")
+	s.pass(patience-time.Second, nil, "warning: no gateway is linked")
 	s.pass(2*forgetLast, nil, "critical")
 	s.ServingSince = time.Time{}
 	s.pass(time.Second, nil, "") // a standby cannot tell

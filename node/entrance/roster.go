@@ -46,6 +46,7 @@ type Entry struct {
 	// gateway may be behind NAT, or open to its own machine alone.
 	Reached bool `json:"reached,omitempty"`
 
+	hasMachine bool             // it has reported one
 	path       view.GatewayPath // as last reported
 	isProven   bool             // clients have logged in between its last two reports
 	portError  string           // of this node's last attempt to connect
@@ -66,7 +67,7 @@ func (r *Roster) Observe(now time.Time, linked []view.Gateway) {
 			continue
 		}
 		e.isProven = linked[at].Path.Logins > e.path.Logins
-		e.Gone, e.path = time.Time{}, linked[at].Path
+		e.Gone, e.path, e.hasMachine = time.Time{}, linked[at].Path, linked[at].Machine != ""
 	}
 	for _, g := range linked {
 		isKnown := slices.ContainsFunc(r.Entries, func(e Entry) bool { return e.is(g) })
@@ -91,11 +92,17 @@ func (r *Roster) forget(now time.Time, someAreLinked bool) {
 		if successor >= 0 {
 			r.Entries[successor].Replaces = true
 		}
-		if successor >= 0 || now.Sub(e.Gone) > limit {
+		if successor >= 0 || slices.ContainsFunc(r.Entries, e.livesOnIn) || now.Sub(e.Gone) > limit {
 			r.Entries = slices.Delete(r.Entries, i, i+1)
 			i--
 		}
 	}
+}
+
+// livesOnIn reports whether another gateway runs under this one's name, as when a machine was replaced, and the old one has
+// come back for a while. Only the names in a spread project are known to be unique.
+func (e Entry) livesOnIn(other Entry) bool {
+	return !other.isGone() && other.hasMachine && other.Name == e.Name
 }
 
 func (e Entry) isReplacedBy(other Entry) bool {

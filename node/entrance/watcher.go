@@ -55,11 +55,13 @@ func Forget(stateDir string) error { return durable.Remove(filepath.Join(stateDi
 // Run watches until ctx is done.
 func (w *Watcher) Run(ctx context.Context) {
 	w.load()
+	due := w.After(interval)
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-w.After(interval):
+		case <-due:
+			due = w.After(interval) // before the step, whose dials must not delay the next one
 			w.step(ctx, time.Now())
 		}
 	}

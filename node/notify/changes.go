@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
 // This file makes the messages about failovers and switchovers. Raft's state lists the recent epochs, one for each
@@ -58,10 +59,10 @@ func change(m moment, old cluster.EpochRecord, attempts []cluster.EpochRecord) M
 	if slices.ContainsFunc(attempts, func(a cluster.EpochRecord) bool { return !m.State.ReportedCause(a.Epoch, a.Cause).ByOperator() }) {
 		event, text = Failover, "Failover"
 	}
-	if before == after {
-		text = fmt.Sprintf("%s is the primary again", after)
+	if to := view.WithMachine(after, m.Machines[e.Primary]); before == after {
+		text = to + " is the primary again"
 	} else {
-		text += fmt.Sprintf(" from %s to %s", before, after)
+		text += fmt.Sprintf(" from %s to %s", view.WithMachine(before, m.Machines[old.Primary]), to)
 	}
 	why := attempts[0].Cause.Describe(before)
 	if first := attempts[0]; m.State.ReportedCause(first.Epoch, first.Cause) == cluster.CauseSwitchover { // a primary's other reasons may quote an error
@@ -81,7 +82,7 @@ func change(m moment, old cluster.EpochRecord, attempts []cluster.EpochRecord) M
 		text += " Acknowledged commits may be lost: see `pgquorum explain`."
 	}
 	msg := m.message(event, fmt.Sprint(uint64(e.Epoch)), text)
-	msg.Primary, msg.Epoch = after, e.Epoch
+	msg.Primary, msg.PrimaryMachine, msg.Epoch = after, m.Machines[e.Primary], e.Epoch
 	if e.Served > 0 {
 		msg.Time = time.UnixMilli(e.Served).UTC().Truncate(time.Second)
 	}

@@ -21,6 +21,7 @@ import (
 const (
 	noPrimaryDelay  = 30 * time.Second
 	redundancyDelay = 2 * time.Minute
+	lostNodeDelay   = 15 * time.Second // of silence, without a stop that was announced; a container that has crashed is back by then
 	backupDelay     = 5 * time.Minute
 	overdueDelay    = time.Hour // a cluster that was switched off needs time to catch up
 	firstBaseDelay  = 36 * time.Hour
@@ -60,7 +61,7 @@ type finding struct {
 func primaryCondition(m moment) condition {
 	c := condition{begins: NoPrimary, ends: PrimaryRestored, calm: 5 * time.Second}
 	if !m.has(cluster.ProblemNoPrimary) {
-		c.endText = m.doc.Primary + " is the primary and accepts clients."
+		c.endText = m.withMachine(m.doc.Primary) + " is the primary and accepts clients."
 		return c
 	}
 	text := "There is no primary."
@@ -85,7 +86,11 @@ func redundancyCondition(m moment, wasRedundant bool) condition {
 		if (member != nil && member.Learner) || n.State == status.StateServing || n.State == status.StateStreaming || n.State == status.StateVoting {
 			continue
 		}
-		c.findings = append(c.findings, finding{n.Name, redundancyDelay, fmt.Sprintf("Redundancy is lost: %s is %s.", n.Name, n.State)})
+		f := finding{n.Name, redundancyDelay, fmt.Sprintf("Redundancy is lost: %s is %s.", n.WithMachine(), n.State)}
+		if !n.Stopped && time.Duration(n.UnreachableS)*time.Second >= lostNodeDelay {
+			f.delay = 0 // its clock has also counted the time of a planned restart
+		}
+		c.findings = append(c.findings, f)
 	}
 	if c.findings == nil {
 		c.findings = []finding{{"", redundancyDelay, "Redundancy is lost: the next node failure may cause an outage."}}
@@ -129,7 +134,7 @@ func configCondition(m moment) condition {
 		if n.Config == nil {
 			c.unknown = append(c.unknown, n.Name)
 		} else if len(m.doc.Problems.On(cluster.NodeName(n.Name)).With(cluster.ProblemConfigHeld)) > 0 {
-			text := fmt.Sprintf("%s holds back %s, because a start or a login would fail.", n.Name, settingNames(n.Config.Held))
+			text := fmt.Sprintf("%s holds back %s, because a start or a login would fail.", n.WithMachine(), settingNames(n.Config.Held))
 			c.findings = append(c.findings, finding{n.Name, configDelay, text})
 		}
 	}

@@ -96,7 +96,7 @@ func (d *decider) inCluster(m moment, stored store.Entry, step time.Duration) de
 	before := l.encode()
 	conditions := []condition{primaryCondition(m), redundancyCondition(m, l.Redundant), backupCondition(m), configCondition(m)}
 	problems, unknown := m.otherProblems()
-	conditions = append(conditions, problemConditions(problems, unknown, l, d.clocks)...)
+	conditions = append(conditions, m.problemConditions(problems, unknown, l, d.clocks)...)
 	d.leading, d.leaderless = extend(d.leading, step, m.Leader == m.Self), extend(d.leaderless, step, m.Leader == 0)
 	d.clocks.advance(conditions, step, l)
 	if m.Leader == 0 {
@@ -218,7 +218,7 @@ func (d *decider) withoutMajority(m moment, primary condition, l ledger, version
 	_, open := l.Open[NoPrimary]
 	if !open && d.memory.Alarm == nil && d.clocks[NoPrimary].lasted[""] >= noPrimaryDelay {
 		alarm := m.message(NoPrimary, fmt.Sprint(version, "-minority"),
-			fmt.Sprintf("There is no primary as far as %s can tell: it cannot reach a majority of the nodes.", m.Name)+advice)
+			fmt.Sprintf("There is no primary as far as %s can tell: it cannot reach a majority of the nodes.", m.withMachine(string(m.Name)))+advice)
 		alarm.Minority = true
 		d.memory.Alarm = &alarm
 	}

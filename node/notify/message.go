@@ -45,6 +45,8 @@ type Message struct {
 	Epoch    cluster.Epoch    `json:"epoch"`
 	Minority bool             `json:"minority,omitempty"` // Node had no majority, so the others may have a primary
 
+	PrimaryMachine string `json:"primary_machine,omitempty"`
+
 	Code     cluster.ProblemCode `json:"code,omitempty"`     // with Problem and ProblemResolved
 	Severity cluster.Severity    `json:"severity,omitempty"` // with Problem
 }
@@ -59,6 +61,8 @@ type moment struct {
 
 func (m moment) has(code cluster.ProblemCode) bool { return len(m.doc.Problems.With(code)) > 0 }
 
+func (m moment) withMachine(node string) string { return view.WithMachine(node, m.doc.MachineOf(node)) }
+
 // message returns a message about the present. key tells it from the cluster's other messages of that event.
 func (m moment) message(e Event, key, text string) Message {
 	msg := Message{
@@ -66,7 +70,7 @@ func (m moment) message(e Event, key, text string) Message {
 		Cluster: m.cluster, Project: m.Project, Node: m.Name, Time: m.time.UTC().Truncate(time.Second), Epoch: m.Epoch().Epoch,
 	}
 	if p := m.ServingPrimary(); p != 0 {
-		msg.Primary = m.State.NameOf(p)
+		msg.Primary, msg.PrimaryMachine = m.State.NameOf(p), m.Machines[p]
 	}
 	return msg
 }

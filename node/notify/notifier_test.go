@@ -31,6 +31,8 @@ type world struct {
 	cutOff    cluster.Incarnation
 	status    map[cluster.Incarnation]*cluster.Status // what a node reports beyond its role
 	followers []view.Follower                         // if it is a standby cluster
+	machines  map[cluster.Incarnation]string
+	away      map[cluster.Incarnation]time.Duration // since when; the others remember nothing of a node that is not here
 	hook      *Webhook
 	dir       string
 	log       strings.Builder
@@ -125,7 +127,7 @@ func (w *world) view(self cluster.Incarnation) *view.View {
 		return w.nodes[i] != nil && (i == self || i != w.cutOff && self != w.cutOff)
 	}
 	majority := len(w.nodes) > 1 && self != w.cutOff
-	v := &view.View{Name: w.state.NameOf(self), Self: self, State: w.state, Now: w.now, Time: w.time()}
+	v := &view.View{Name: w.state.NameOf(self), Self: self, State: w.state, Now: w.now, Time: w.time(), Machines: w.machines}
 	if w.followers != nil {
 		v.State, v.Followers = nil, w.followers
 		return v
@@ -147,6 +149,8 @@ func (w *world) view(self cluster.Incarnation) *view.View {
 			v.Local = s
 		case reaches(m.Inc):
 			v.Peers = append(v.Peers, view.Peer{Name: m.Name, Inc: m.Inc, Linked: true, Status: &s})
+		case w.away[m.Inc] != 0:
+			v.Peers = append(v.Peers, view.Peer{Name: m.Name, Inc: m.Inc, Status: &s, StatusAge: w.now - w.away[m.Inc], Leaving: s.Leaving})
 		}
 	}
 	return v
@@ -213,6 +217,26 @@ func TestEvents(t *testing.T) {
 			w.start(1, 2, 3)
 			w.pass(20 * second)
 			w.pass(minute, RedundancyRestored)
+		},
+		"the primary's machine is lost, and it was the leader": func(w *world) {
+			w.machines = map[cluster.Incarnation]string{1: "10.0.0.1", 2: "10.0.0.2", 3: "10.0.0.3"}
+			w.kill(1)
+			w.away = map[cluster.Incarnation]time.Duration{1: w.now}
+			w.pass(4 * second)
+			w.leader = 3
+			w.elect(2, cluster.CauseLeaseLapsed, true)
+			got := w.pass(16*second, Failover, RedundancyLost)
+			w.says(got[0].Text, "from pg1 (10.0.0.1) to pg2 (10.0.0.2)")
+			w.says(got[1].Text, "pg1 (10.0.0.1) is unreachable")
+			w.says(got[1].PrimaryMachine, "10.0.0.2")
+			w.pass(10 * minute)
+		},
+		"a node that was stopped has time to return": func(w *world) {
+			w.status[3].Leaving = true
+			w.kill(3)
+			w.away = map[cluster.Incarnation]time.Duration{3: w.now}
+			w.pass(redundancyDelay - 10*second)
+			w.pass(20*second, RedundancyLost)
 		},
 		"a switchover has its reason": func(w *world) {
 			w.elect(2, cluster.CauseSwitchover, true)

@@ -27,7 +27,7 @@ const (
 
 // problemConditions returns a condition for each code that is among the serious problems, was reported, or is being
 // timed. unknown are the subjects whose problems may go on unseen.
-func problemConditions(problems cluster.Problems, unknown []string, l ledger, timed clocks) (all []condition) {
+func (m moment) problemConditions(problems cluster.Problems, unknown []string, l ledger, timed clocks) (all []condition) {
 	problems = slices.DeleteFunc(slices.Clone(problems), func(p cluster.Problem) bool {
 		return !p.Serious() && p.Code != cluster.ProblemBackupWindow // only a warning because nothing can repair it
 	})
@@ -46,7 +46,7 @@ func problemConditions(problems cluster.Problems, unknown []string, l ledger, ti
 		for _, p := range problems.With(code) {
 			c.severity = p.Severity
 			headline, _, _ := strings.Cut(p.Summary, ": ") // an error may follow
-			text := fmt.Sprintf("Problem %s on %s: %.200s.", name, cmp.Or(p.Node, "the cluster"), plain(headline))
+			text := fmt.Sprintf("Problem %s on %s: %.200s.", name, cmp.Or(m.withMachine(string(p.Node)), "the cluster"), plain(headline))
 			c.findings = append(c.findings, finding{string(p.Node), delayOf(p), text})
 		}
 		all = append(all, c)
@@ -95,7 +95,7 @@ func (d *decider) alone(m moment, step time.Duration) (send *Message, dropped []
 			mine = append(mine, p)
 		}
 	}
-	conditions := problemConditions(mine, nil, *l, d.ownClocks)
+	conditions := m.problemConditions(mine, nil, *l, d.ownClocks)
 	d.ownClocks.advance(conditions, step, *l)
 	for _, c := range conditions {
 		l.record(m, c, d.ownClocks[c.key()], fmt.Sprintf("%s-%d", m.Name, m.time.Unix()))

@@ -16,7 +16,7 @@ func TestLostBackupsAreReported(t *testing.T) {
 	var m moment
 	m.doc.Problems = l
 	l, _ = m.otherProblems()
-	if all := problemConditions(l, nil, ledger{}, nil); len(all) != 1 || all[0].code != cluster.ProblemBackupWindow {
+	if all := m.problemConditions(l, nil, ledger{}, nil); len(all) != 1 || all[0].code != cluster.ProblemBackupWindow {
 		t.Errorf("the conditions are %+v", all)
 	}
 }

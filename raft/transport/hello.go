@@ -39,6 +39,8 @@ type Hello struct {
 
 	Reached map[cluster.NodeName]string `json:"reached,omitempty"` // where the sender last reached other nodes (9.16)
 
+	Machine string `json:"machine,omitempty"` // the sender's PGQUORUM_MACHINE (9.16.b)
+
 	Demoted *cluster.Demotion `json:"demoted,omitempty"` // the end of the sender's last cluster (23.13)
 
 	DataMount json.RawMessage `json:"data_mount,omitempty"` // what the sender knows of a swapped project's data mount (9.19)

@@ -21,7 +21,7 @@ import (
 
 // notInherited are the variables that describe one machine, or how its data began.
 var notInherited = []string{
-	"PGQUORUM_NODE", "PGQUORUM_GATEWAY_NAME", "PGQUORUM_ROLE", "PGQUORUM_PRIORITY", "PGQUORUM_ADVERTISE", "PGQUORUM_LISTEN", "PGQUORUM_ADOPT", "PGQUORUM_ADOPT_FROM", "PGQUORUM_RESTORE",
+	"PGQUORUM_NODE", "PGQUORUM_GATEWAY_NAME", "PGQUORUM_MACHINE", "PGQUORUM_ROLE", "PGQUORUM_PRIORITY", "PGQUORUM_ADVERTISE", "PGQUORUM_LISTEN", "PGQUORUM_ADOPT", "PGQUORUM_ADOPT_FROM", "PGQUORUM_RESTORE",
 }
 
 func parseJoin(args command.Args) ([]host, error) {

@@ -125,7 +125,9 @@ func (s spread) peers(own Machine, environment lines) (l lines) {
 	l.addf("extra_hosts: %s", literalList(others))
 	// The order of --hosts may change, which is no reason to restart anything.
 	names := slices.Sorted(slices.Values(s.machineNames()))
-	l.nest("environment:", append(lines{"PGQUORUM_PEERS: " + quote(strings.Join(names, ","))}, environment...))
+	// A container knows only its own machine, which never changes. The nodes tell each other.
+	common := lines{"PGQUORUM_PEERS: " + quote(strings.Join(names, ",")), "PGQUORUM_MACHINE: " + quote(own.Address.String())}
+	l.nest("environment:", append(common, environment...))
 	return l
 }
 
@@ -134,7 +136,7 @@ func (s spread) gatewayOn(m Machine) lines {
 }
 
 func (s spread) nodeOn(m Machine) lines {
-	environment := lines{"PGQUORUM_NODE: " + quote(m.Name)}
+	environment := lines{"PGQUORUM_NODE: " + quote(m.Name), "PGQUORUM_DEPLOY_SCRIPT: " + literal(path.Join(s.Dir, DeployFile))}
 	ports := lines{publish(m.Address, s.raftPort, s.raftPort)}
 	if m.Witness {
 		environment.addf("PGQUORUM_ROLE: witness")

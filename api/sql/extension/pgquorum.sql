@@ -60,6 +60,7 @@ BEGIN
     FOR other IN SELECT p.oid FROM pg_proc p JOIN (VALUES
         ('status', '{cluster,node,version,primary_node,epoch,phase,timeline,leader,paused,lacking,way_out,redundant,one_copy,durability,waits,refuses,forming,decision,rule,backups,upgrade,update}'),
         ('members', '{name,incarnation,role,state,timeline,lsn,lag_bytes,streaming,sync,lease_ms,epoch,linked,version,image,data,task,why_not,trouble,disk_left,wal_kept,host,port}'),
+        ('machines', '{node,address}'),
         ('problems', '{code,severity,node,summary,remedy}'),
         ('leader', '{leader}'),
         ('health', '{node,ready,reason}'),
@@ -121,6 +122,14 @@ CREATE OR REPLACE FUNCTION pgquorum.members()
         AS t (name text, incarnation text, role text, state text, timeline bigint, lsn pg_lsn, lag_bytes bigint, streaming boolean, sync boolean, lease_ms bigint, epoch bigint, linked boolean, version text, image bigint, data bigint, task text, why_not text, trouble text, disk_left text, wal_kept jsonb, host text, port bigint)
 $$;
 COMMENT ON FUNCTION pgquorum.members IS 'all nodes and their problems';
+
+CREATE OR REPLACE FUNCTION pgquorum.machines()
+    RETURNS TABLE (node text, address text)
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM pgquorum.ask(pgquorum.node(), 'SELECT node, address FROM machines()')
+        AS t (node text, address text)
+$$;
+COMMENT ON FUNCTION pgquorum.machines IS 'the address of each node''s machine, if it is known';
 
 CREATE OR REPLACE FUNCTION pgquorum.problems()
     RETURNS TABLE (code text, severity text, node text, summary text, remedy text)
@@ -439,7 +448,7 @@ DECLARE
     made record;
     whom regrole;
 BEGIN
-    FOR made IN SELECT oid::regprocedure AS f, proname = ANY ('{status,members,problems,leader,health,history,events,explain,log_stats,operation,config_status,maintenance}') AS shows FROM pg_proc
+    FOR made IN SELECT oid::regprocedure AS f, proname = ANY ('{status,members,machines,problems,leader,health,history,events,explain,log_stats,operation,config_status,maintenance}') AS shows FROM pg_proc
         WHERE pronamespace = 'pgquorum'::regnamespace AND prokind = 'f' AND oid <> ALL (current_setting('pgquorum.had')::oid[])
     LOOP
         EXECUTE format('REVOKE ALL ON FUNCTION %s FROM PUBLIC', made.f);
