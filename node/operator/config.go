@@ -160,6 +160,9 @@ func (s *Service) changeConfig(ctx context.Context, op cluster.Op, r cluster.Con
 			return refusal(err)
 		}
 		edits, how, err := editsOf(state, op, r)
+		if err == nil && op == cluster.OpConfigSet {
+			err = s.checkArguments(ctx, state, r.Set)
+		}
 		now := state.Config()
 		switch {
 		case err != nil:
