@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -31,6 +32,7 @@ func TestSilentPrimary(t *testing.T) {
 	var statements []silentStatement
 	var running []<-chan string
 	var observer *pgx.Conn
+	var writers []*pgx.Conn
 	for path, address := range map[string]string{"direct": direct, "tunnel": startTunnelGateway(tc)} {
 		for _, sslmode := range []string{"disable", "require"} {
 			connect := func(first ...string) *pgx.Conn {
@@ -51,8 +53,8 @@ func TestSilentPrimary(t *testing.T) {
 			statements = append(statements,
 				silentStatement{name, connect(), "select count(*) from silent", ""},
 				silentStatement{name, connect("begin"), "insert into silent values (1)", ""},
-				silentStatement{name, connect("begin", "insert into silent values (2)"), "insert into silent values (3)", "40001"},
-				silentStatement{name, connect("insert into silent values (0)"), "insert into silent values (4)", "40001"})
+				silentStatement{name, connect("begin", "insert into silent values (2)"), "insert into silent values (3)", "40001"})
+			writers = append(writers, connect("insert into silent values (0)"))
 			running = append(running, startBlockedStatement(tc, connect(), observer))
 		}
 	}
@@ -71,16 +73,27 @@ func TestSilentPrimary(t *testing.T) {
 			}
 		})
 	}
+	var committed atomic.Int64
+	for _, c := range writers {
+		sent.Go(func() { // if a survey is due, the write waits behind that, and goes only to the next primary
+			_, err := c.Exec(tc.Ctx, "insert into silent values (0)")
+			if err == nil {
+				committed.Add(1)
+			} else if stateOf(err) != "40001" {
+				t.Errorf("an autocommit write gets %v", err)
+			}
+		})
+	}
 	sent.Wait()
 	for _, code := range running {
 		if got := <-code; got != "57P02" {
 			t.Errorf("a statement that was running gets %q", got)
 		}
 	}
-	var rows string
-	tc.Must(observer.QueryRow(tc.Ctx, "select string_agg(n::text, '') from silent").Scan(&rows))
-	if rows != "0000" {
-		t.Errorf("the table has %q, want only the rows from before the fault", rows)
+	var rows int
+	tc.Must(observer.QueryRow(tc.Ctx, "select count(*) from silent").Scan(&rows))
+	if want := len(writers) + int(committed.Load()); rows != want {
+		t.Errorf("the table has %d rows, but %d were acknowledged", rows, want)
 	}
 }
 
