@@ -128,10 +128,7 @@ func (b *peersBench) build() {
 		`pgquorum --version; postgres --version; patroni --version; etcd --version | head -1; haproxy -v | head -1; pg_autoctl --version | head -1`)
 	b.must(err)
 	b.run.Versions = strings.Split(strings.TrimSpace(versions.Stdout), "\n")
-	machine, err := docker.Run(ctx, nil, "sh", "-c", `echo "$(nproc) CPUs ($(sed -n 's/^model name.*: //p' /proc/cpuinfo | head -1)), `+
-		`$(awk '/MemTotal/ {printf "%.0f", $2 / 1e6}' /proc/meminfo) GB of memory, Linux $(uname -r), Docker $(docker info -f '{{.ServerVersion}} with {{.Driver}}')"`)
-	b.must(err)
-	b.run.Machine = strings.TrimSpace(machine.Stdout)
+	b.run.Machine = harness.DescribeMachine(b.t)
 	b.t.Cleanup(func() { b.must(peers.Down(context.Background())) })
 }
 

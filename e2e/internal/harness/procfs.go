@@ -129,3 +129,10 @@ func (p CpuTimes) Busy(t *testing.T) float64 {
 	now := ReadCPUTimes(t)
 	return 100 - 100*float64(now.idle-p.idle+now.Stolen-p.Stolen)/float64(max(now.All-p.All, 1))
 }
+
+// DescribeMachine names the hardware and the system, for a page of benchmarks.
+func DescribeMachine(t *testing.T) string {
+	t.Helper()
+	return BashIn(t, ".", nil, `echo "$(nproc) CPUs ($(sed -n '/^model name/{s/.*: //p;q}' /proc/cpuinfo)), `+
+		`$(awk '/MemTotal/ {printf "%.0f", $2 / 1e6}' /proc/meminfo) GB of memory, Linux $(uname -r), Docker $(docker info -f '{{.ServerVersion}} with {{.Driver}}')"`)
+}
