@@ -28,10 +28,9 @@ const page = "docs/reference/benchmarks.md"
 func TestBenchFeatures(t *testing.T) {
 	needs.Declare(t, needs.Root)
 	b := newBench(t)
-	buildPlainTools(t)
-	for _, major := range []string{"18", "17"} {
-		for _, axis := range []axis{byCatalog, byBytes} {
-			for _, size := range []string{"small", "large"} {
+	for _, size := range []string{"small", "large"} {
+		for _, major := range []string{"18", "17"} {
+			for _, axis := range []axis{byCatalog, byBytes} {
 				t.Run(fmt.Sprint(axis, "-", size, "-", major), func(t *testing.T) { b.play(t, major, axis, size == "large") })
 			}
 		}
@@ -104,15 +103,32 @@ func (b *bench) play(t *testing.T, major string, a axis, large bool) {
 	before := harness.ReadCPUTimes(t)
 	<-time.After(time.Second) // the measured time itself
 	busy := before.Busy(t)
-	ours, plain := startProjects(t, major, in)
-	for _, r := range rows {
-		began := time.Now()
-		result := Result{Key: b.key(r, a, large), Axis: string(a), Beside: r.beside, Target: r.target, Seed: in.seed, Busy: busy, Turns: r.takeTurns(t, ours, plain)}
-		t.Logf("%s: %s (%.0f s in all)", r.name, result, time.Since(began).Seconds())
-		b.results.Put(result)
-		if err := b.results.Save(b.file); err != nil {
-			t.Fatal(err)
+	// A row that fails leaves the projects in an unknown state, so the remaining rows get new ones.
+	for len(rows) > 0 {
+		left := len(rows)
+		t.Run("projects", func(t *testing.T) {
+			ours, plain := startProjects(t, major, in)
+			for len(rows) > 0 {
+				r := rows[0]
+				rows = rows[1:]
+				b.measure(t, r, Result{Key: b.key(r, a, large), Axis: string(a), Seed: in.seed, Busy: busy}, ours, plain)
+			}
+		})
+		if didNotStart := len(rows) == left; didNotStart {
+			return
 		}
+	}
+}
+
+// measure completes a result, and saves it.
+func (b *bench) measure(t *testing.T, r row, result Result, ours, plain *project) {
+	t.Log(r.name)
+	began := time.Now()
+	result.Beside, result.Target, result.Turns = r.beside, r.target, r.takeTurns(t, ours, plain)
+	t.Logf("    %s (%.0f s in all)", result, time.Since(began).Seconds())
+	b.results.Put(result)
+	if err := b.results.Save(b.file); err != nil {
+		t.Fatal(err)
 	}
 }
 

@@ -71,7 +71,7 @@ func pauseOf(script string) job {
 // startLoad empties a table, runs a script in the background of the client, and waits until that has written to the table.
 func (p *project) startLoad(script, table string) (stop func()) {
 	group := p.inClient(fmt.Sprintf(`sql -c 'TRUNCATE %s'; set -m; { %s; } </dev/null &>/dev/null & echo $!
-		until [ "$(sql -c 'SELECT FROM %[1]s LIMIT 1' | wc -l)" = 1 ]; do kill -0 $!; done`, table, script))
+		until [ "$(sql -c 'SELECT EXISTS (TABLE %[1]s)')" = t ]; do kill -0 $!; sleep 0.02; done`, table, script))
 	return func() { p.inClient("kill -- -" + group) }
 }
 

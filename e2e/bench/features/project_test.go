@@ -48,18 +48,19 @@ type project struct {
 	began   time.Time // of the last measured job
 }
 
-// buildPlainTools adds pgBackRest to the plain server's image, and the binaries that pg_upgrade needs of the version before.
-func buildPlainTools(t *testing.T) {
-	harness.BashIn(t, ".", nil, `docker build -q -t pgq-plain-tools - <<-END
-		FROM `+harness.OfficialImage(t, "18")+`
-		RUN apt-get update -qq -o Acquire::Check-Valid-Until=false && apt-get install -y -qq --no-install-recommends pgbackrest
-		COPY --from=`+harness.OfficialImage(t, "17")+` /usr/lib/postgresql/17 /usr/lib/postgresql/17
-		COPY --from=`+harness.OfficialImage(t, "17")+` /usr/share/postgresql/17 /usr/share/postgresql/17
-		END`)
+// buildPlainTools adds pgBackRest to the plain server's image, or the binaries that pg_upgrade needs for older data.
+func buildPlainTools(t *testing.T, major string) {
+	name, lines := "pgq-pgbackrest", "RUN apt-get update -qq -o Acquire::Check-Valid-Until=false && apt-get install -y -qq --no-install-recommends pgbackrest"
+	if major != "18" {
+		name, lines = "pgq-pg-upgrade", fmt.Sprintf("COPY --from=%s /usr/lib/postgresql /usr/lib/postgresql\n"+
+			"COPY --from=%[1]s /usr/share/postgresql/%[2]s /usr/share/postgresql/%[2]s", harness.OfficialImage(t, major), major)
+	}
+	harness.BashIn(t, ".", []string{"FILE=FROM " + harness.OfficialImage(t, "18") + "\n" + lines}, "docker build -q -t "+name+` - <<<"$FILE"`)
 }
 
 // startProjects starts two plain servers with the same data.
 func startProjects(t *testing.T, major string, in input) (ours, plain *project) {
+	buildPlainTools(t, major)
 	files := t.TempDir()
 	in.writeFiles(t, files)
 	ours, plain = newProject(t, major, in, files), newProject(t, major, in, files)

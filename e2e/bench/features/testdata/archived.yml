@@ -2,7 +2,7 @@
 # If backups/order exists, the container first restores with the options in that file.
 services:
   db:
-    image: pgq-plain-tools
+    image: pgq-pgbackrest
     user: postgres
     volumes: ["./backups:/backups"]
     environment:

@@ -1,7 +1,7 @@
 # pg_upgrade copies the data of version 17 to a second volume, so that the old data stays, as it does with pgquorum.
 services:
   db:
-    image: pgq-plain-tools
+    image: pgq-pg-upgrade
     user: postgres
     working_dir: /tmp
     volumes: ["upgraded:/var/lib/postgresql"]
