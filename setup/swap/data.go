@@ -101,10 +101,13 @@ func (s server) errNoMount(dir string, swapped bool) error {
 	if followsTag && (s.image.major >= versionedLayout || tagTellsNoVersion) {
 		mountAt = volumeRoot
 	}
-	copied := "./" + s.Name + "-data"
+	copied, ignoring := "./"+s.Name+"-data", ", and "+s.Name+"-data to your .gitignore and .dockerignore"
+	if s.managed {
+		copied, ignoring = "/srv/PROJECT-"+s.Name+"-data", ""
+	}
 	l := lines{problem + ". Copy it out:\n"}
 	l.addf("  docker compose stop %s && docker compose cp -a %[1]s:%s %s\n", s.Name, shellword.Quote(mountAt), copied)
-	l.addf("Add %s:%s to its volumes, and %s to your .gitignore and .dockerignore. Start it, check your data, and run init again.", copied, mountAt, path.Base(copied))
+	l.addf("Add %s:%s to its volumes%s. Start it, check your data, and run init again.", copied, mountAt, ignoring)
 	oldMount := s.mountOf(legacyDataDir)
 	switch {
 	case mountAt != volumeRoot:

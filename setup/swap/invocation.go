@@ -36,6 +36,7 @@ func (t Target) withOptions(text string) string {
 	compose, envFile := "docker compose ", ".env"
 	if t.pasted { // Compose finds the containers by the project's name alone
 		compose += "-p PROJECT "
+		text = strings.Replace(text, "docker compose up -d "+t.Service+" && ", "Deploy it, and run: ", 1)
 	}
 	for _, envFile = range t.envFiles {
 		compose += "--env-file " + shellword.Quote(envFile) + " "

@@ -106,7 +106,7 @@ func findPasted(text string, shell composefile.Variables, service string) (t Tar
 		err = t.check()
 	}
 	if err != nil {
-		return t, fmt.Errorf("%w\nUnder a manager, give a directory by its absolute path, and deploy in place of docker compose up", t.refuse(err))
+		return t, t.refuse(err)
 	}
 	t.server.data.Target = cmp.Or(t.server.data.Target, volumeRoot) // it is unknown, and the check of the settings needs one
 	return t, nil

@@ -271,10 +271,10 @@ func TestPrintHandwritten(t *testing.T) {
 
 func TestPrintRefusals(t *testing.T) {
 	for keys, want := range map[string]string{
-		"image: postgres:13":        "runs Postgres 13",
+		"image: postgres:13":        "4. Deploy it, and run: until docker compose -p PROJECT exec",
 		"image: bitnami/postgresql": "keeps its configuration outside",
 		"pid: host":                 "must be PID 1",
-		"volumes: []":               "no named volume",
+		"volumes: []":               "Add /srv/PROJECT-db-data:",
 		"environment: {PGQUORUM_BACKUP_KEEP: soon}":                                      "PGQUORUM_BACKUP_KEEP",
 		"extends: {file: base.yml, service: base}":                                       "it needs base.yml",
 		"init: false\n  job: {extends: db, command: [ls]}":                               "job extends it",

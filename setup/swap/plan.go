@@ -140,7 +140,7 @@ func (t *Target) chooseServer(service string, read composefile.ReadFile) (err er
 	if t.server, err = findServer(t.project, service, read); err != nil {
 		return err
 	}
-	t.Service, t.Dir = t.server.Name, "pgquorum-"+t.server.Name
+	t.Service, t.Dir, t.server.managed = t.server.Name, "pgquorum-"+t.server.Name, t.pasted
 	return nil
 }
 

@@ -33,6 +33,7 @@ type server struct {
 	assumed string            // a shell pattern for the image's PGDATA; empty if that is not where the data is expected
 	// oldLayout: the image expects the layout of 18, and the data is still mounted where the earlier ones had it.
 	oldLayout bool
+	managed   bool // a manager may delete the project's directory
 }
 
 // findServer returns the named service, or else the one that is most like a Postgres server.
