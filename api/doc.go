@@ -7,7 +7,7 @@
 //
 //   - serve.go and tls.go are the server and its limits.
 //   - document.go builds the status document, from members.go, problems.go, clocks.go, commitwait.go, configstatus.go,
-//     follow.go (standby clusters), intent.go and rejoined.go. trends.go has the plots of the status page.
+//     follow.go (standby clusters), intent.go, rejoined.go and replace.go. trends.go has the plots of the status page.
 //   - patroni*.go are Patroni's document and requests.
 //   - health.go and liveness.go are the health checks.
 //   - metrics.go, counters.go and gateways.go define the metrics; docs/reference/metrics.md is generated from them.

@@ -17,6 +17,7 @@
 // Between the agent and the world:
 //
 //   - raft.go, state.go, links.go, handshake.go, addresses.go and observe.go turn raft, the network and Postgres into events.
+//   - machines.go remembers the machine of each peer, for the status.
 //   - shell.go executes the agent's actions. tasks.go dispatches those on Postgres to task_*.go, each of which uses one
 //     interface of postgres.go. They are methods of localServer; a witness has nopostgres.go instead.
 //   - idle.go is the one ticker of all periodic work, and watchdog.go keeps the watchdog process running.

@@ -59,7 +59,8 @@ func change(m moment, old cluster.EpochRecord, attempts []cluster.EpochRecord) M
 	if slices.ContainsFunc(attempts, func(a cluster.EpochRecord) bool { return !m.State.ReportedCause(a.Epoch, a.Cause).ByOperator() }) {
 		event, text = Failover, "Failover"
 	}
-	if to := view.WithMachine(after, m.Machines[e.Primary]); before == after {
+	to := view.WithMachine(after, m.Machines[e.Primary])
+	if before == after {
 		text = to + " is the primary again"
 	} else {
 		text += fmt.Sprintf(" from %s to %s", view.WithMachine(before, m.Machines[old.Primary]), to)
