@@ -94,6 +94,8 @@ type (
 	FilesSeen struct{ Denied []string }
 	// EntranceSeen lists what keeps the clients of gateways from the primary, as far as this node can tell (PROTOCOL 16.51).
 	EntranceSeen struct{ Problems cluster.Problems }
+	// SessionsEnded reports, for the history, that this node has ended the sessions of a gateway that is gone (PROTOCOL 16.55).
+	SessionsEnded struct{ Cause cluster.InterruptionCause }
 	// LogSeen counts the lines that the container's log has lost since its reader last caught up (PROTOCOL 4.10).
 	LogSeen struct{ Dropped uint64 }
 	// RotationSeen says what is left to do in a rotation of secrets, if anything (PROTOCOL 9.17).
@@ -156,6 +158,7 @@ func (TablespacesSeen) event()  {}
 func (LogSeen) event()          {}
 func (FilesSeen) event()        {}
 func (EntranceSeen) event()     {}
+func (SessionsEnded) event()    {}
 func (RotationSeen) event()     {}
 func (StaleSeen) event()        {}
 func (PromiseSaved) event()     {}

@@ -87,6 +87,13 @@ func (j *interruptionJob) onFirstService() {
 	j.endInterruption(cluster.NodeRestarted, took)
 }
 
+// onSessionsEnded records the end of a gateway's sessions, unless this node has lost its role meanwhile.
+func (j *interruptionJob) onSessionsEnded(cause cluster.InterruptionCause) {
+	if j.st != nil && j.isPrimary() && j.servedIn == j.epoch() {
+		j.endInterruption(cause, 0)
+	}
+}
+
 // endInterruption queues an interruption that ends now, if the cluster's version records them.
 func (j *interruptionJob) endInterruption(cause cluster.InterruptionCause, took time.Duration) {
 	if len(j.unsent) == 0 {

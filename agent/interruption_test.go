@@ -69,3 +69,12 @@ func TestLapsedLeaseIsRecordedOnce(t *testing.T) {
 		t.Errorf("it is proposed again: %+v", p.Resumed)
 	}
 }
+
+// TestEndedSessionsAreRecorded: the history has the loss of a gateway, which is no outage.
+func TestEndedSessionsAreRecorded(t *testing.T) {
+	l, cause := newPrimary(t), cluster.GatewayGone("db", 8)
+	l.step(SessionsEnded{Cause: cause})
+	if p := l.proposed(isResumed); p == nil || p.Resumed.Cause != cause || cause.IsOutage() {
+		t.Errorf("proposed %+v", p)
+	}
+}

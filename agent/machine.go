@@ -216,6 +216,8 @@ func (m *Machine) handle(e Event) {
 		m.onScrubSeen(e)
 	case EntranceSeen:
 		m.entrance = e.Problems
+	case SessionsEnded:
+		m.interruptions.onSessionsEnded(e.Cause)
 	case PortsSeen:
 		m.ports.seen = e
 	case LogSeen:

@@ -342,6 +342,9 @@ func allOutages(v *view.View) []status.Change {
 			name := v.Label(e.Primary)
 			c := status.Change{Epoch: uint64(e.Epoch), Primary: name, Before: name, Why: i.Cause.Describe(v.NameOf(e.Primary)), Down: formatTime(i.Down), Served: formatTime(i.Served)}
 			c.Machine = changes[n].Machine
+			if !i.Cause.IsOutage() {
+				c.Before = ""
+			}
 			if i.Down > 0 {
 				c.OutageMS = new(i.Served - i.Down)
 			}

@@ -5,6 +5,7 @@ package cluster
 import (
 	"fmt"
 	"slices"
+	"strings"
 )
 
 // Interruption is an outage that ended without an election: the same primary served again. It is only for the history.
@@ -25,6 +26,19 @@ const (
 	PostgresRestarted InterruptionCause = "postgres"
 	LeaseLapsed       InterruptionCause = "lease"
 )
+
+// textGatewayGone begins the cause of GatewayGone. It is replicated state, and never changes.
+const textGatewayGone = "lost the gateway "
+
+// GatewayGone is the cause of an Interruption for one gateway's clients alone (PROTOCOL 16.55). It is a sentence, which a
+// node that does not know this cause shows as it is.
+func GatewayGone(name string, sessions int) InterruptionCause {
+	const longestName = 64
+	return InterruptionCause(fmt.Sprintf(textGatewayGone+"%.*s, and ended %d of its sessions", longestName, name, sessions))
+}
+
+// IsOutage reports whether the primary has stopped serving.
+func (c InterruptionCause) IsOutage() bool { return !strings.HasPrefix(string(c), textGatewayGone) }
 
 // Describe describes the cause for an operator.
 func (c InterruptionCause) Describe(primary NodeName) string {

@@ -36,11 +36,13 @@ type backend struct {
 }
 
 // pid returns the backend's process ID, or zero if the server has sent none.
-func (b *backend) pid() uint32 {
-	if len(b.Key) < 4 {
+func (b *backend) pid() uint32 { return pidOf(b.Key) }
+
+func pidOf(cancelKey []byte) uint32 {
+	if len(cancelKey) < 4 {
 		return 0
 	}
-	return binary.BigEndian.Uint32(b.Key)
+	return binary.BigEndian.Uint32(cancelKey)
 }
 
 // attachBackend makes b the session's backend, and starts forwarding its messages.
@@ -82,6 +84,10 @@ func (cs *clientSession) forwardBackend(ctx context.Context, b *backend) {
 		if !part && !cs.confirmCommits(ctx, b, msgs) { // waits while they may report a commit that is not replicated
 			break
 		}
+		if !b.awaitLease() {
+			cs.dropResponse(msgs, part)
+			break
+		}
 		var next afterResponse
 		if next, hidden = cs.deliver(msgs, part); next == thenDismiss {
 			cs.dismiss(false)
@@ -93,6 +99,9 @@ func (cs *clientSession) forwardBackend(ctx context.Context, b *backend) {
 	}
 	if b.MidMessage() && !hidden {
 		cs.endMidMessage()
+	}
+	if b.lease != nil && b.aborted.Load() { // a verdict may take long, and the node is about to end the backend
+		cs.dismissIfHoldsLock(b.proxyConn)
 	}
 	cs.g.unregister(b.proxyConn)
 	_ = b.server.Close() // b.server stays set: clientSession.close may use it too
@@ -121,6 +130,15 @@ func (cs *clientSession) noteDelivery(b *backend, end error) {
 	silent := errors.Is(end, os.ErrDeadlineExceeded) && cs.state.Waiting() && !cs.stopped
 	if silent && b.Wire().UnacknowledgedSince(b.answeredBytes) && cs.g.clearances[cs.port].grant(cs.silentSince, time.Now()) {
 		cs.state.MarkUnacknowledged()
+	}
+}
+
+// dropResponse records backend messages that the client will never get. Their statement has not crashed the server.
+func (cs *clientSession) dropResponse(msgs []byte, part bool) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if !part {
+		cs.state.MarkDropped(msgs)
 	}
 }
 

@@ -144,14 +144,17 @@ type orphan struct {
 	to        Target
 	key       []byte
 	encrypted bool
+
+	inTransaction bool // otherwise it is known to be idle
 }
 
 // abortServerConn resets the connection to an unreachable server, and records its backend as an orphan. The caller
 // holds g.mu.
 func (g *Gateway) abortServerConn(s *proxyConn) {
 	_ = s.server.SetLinger(0) // otherwise the kernel keeps retransmitting after Close
+	s.aborted.Store(true)
 	if s.cancelKey != nil {
-		g.orphans[s.to.Node] = append(g.orphans[s.to.Node], orphan{s.to, s.cancelKey, s.encrypted})
+		g.orphans[s.to.Node] = append(g.orphans[s.to.Node], orphan{s.to, s.cancelKey, s.encrypted, s.session.inTransaction.Load()})
 	}
 }
 
@@ -162,8 +165,12 @@ func (g *Gateway) cancelOrphans(ctx context.Context, n cluster.NodeName) {
 	all := g.orphans[n]
 	delete(g.orphans, n)
 	g.mu.Unlock()
+	g.cancelStatements(ctx, n, all) // the node cannot be asked yet which of them wait for their standbys
+}
+
+func (g *Gateway) cancelStatements(ctx context.Context, n cluster.NodeName, all []orphan) {
 	for missed := 0; len(all) > 0; {
-		// The node cannot be asked yet whether this one waits for its standbys.
+		// The request may end a commit's wait.
 		g.exposure.report(termOf(all[0].to))
 		err := sendCancel(ctx, all[0].to, all[0].key, all[0].encrypted, serverDialTimeout)
 		switch {

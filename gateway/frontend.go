@@ -49,7 +49,7 @@ func (cs *clientSession) forwardFrontend(ctx context.Context) {
 
 // send writes a client's messages. b is nil if the gateway has answered them.
 func (b *backend) send(msgs []byte) {
-	if b != nil && len(msgs) > 0 {
+	if b != nil && len(msgs) > 0 && b.awaitLease() {
 		_, _ = b.Forward(msgs) // forwardBackend handles a broken connection
 	}
 }
@@ -141,7 +141,7 @@ func (cs *clientSession) mayForward(b []byte) bool {
 		draining := cs.g.primaryDraining.Load()
 		// cs.finishing lets a session go on like an open transaction, so that it can release a lock or a cursor.
 		finishes := cs.state.InTransaction() || cs.finishing || (draining && pgsession.MayReadSequence(b))
-		return t.Serves(cs.server.to, finishes) && (draining || !cs.g.awaitsMovers())
+		return t.Serves(cs.server.to, finishes) && cs.server.lease.isValid() && (draining || !cs.g.awaitsMovers())
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	mathrand "math/rand/v2"
 	"net"
 	"slices"
 	"strings"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/gateway/lease"
 	"github.com/pgquorum/pgquorum/internal/connlimit"
 	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
@@ -91,6 +93,8 @@ type Gateway struct {
 	authDelay  authDelay
 	clearances [numPorts]clearances
 
+	holderID lease.HolderID
+
 	mu            sync.Mutex
 	m             *Machine
 	links         map[uint64]*link
@@ -103,8 +107,9 @@ type Gateway struct {
 	linkErrors    map[cluster.NodeName]string             // why the last dial to a node failed
 	linkCancels   map[cluster.NodeName]context.CancelFunc // stops the link loop of each known node
 	directory     *directory                              // has its own lock
-	linkLoops     sync.WaitGroup                          // the link loops
-	linkCtx       context.Context                         // lifetime of the link loops
+	leases        map[cluster.NodeName]*heldLease
+	linkLoops     sync.WaitGroup  // the link loops
+	linkCtx       context.Context // lifetime of the link loops
 
 	sessions        map[string]*clientSession     // kept sessions, by cancel key
 	clientTLS       *tls.Config                   // presented to their clients; nil: not fetched yet
@@ -150,6 +155,7 @@ func New(opt Options) *Gateway {
 	g.linkErrors, g.sessions, g.pendingLookups = map[cluster.NodeName]string{}, map[string]*clientSession{}, map[uint64]pendingLookup{}
 	g.orphans, g.relayedCancels = map[cluster.NodeName][]orphan{}, map[string]chan struct{}{}
 	g.clientSockets, g.movers.sessions = newClientSockets(), map[*clientSession]bool{}
+	g.holderID, g.leases = lease.HolderID(mathrand.Uint64()), map[cluster.NodeName]*heldLease{}
 	g.m.maxLag = opt.MaxLag
 	g.m.SetStandingSpares(opt.Spares)
 	g.spares = spareKeeper{g: g, sets: map[cluster.NodeName]*spareSet{}, times: defaultSpareTimes}
@@ -179,6 +185,7 @@ func (g *Gateway) Run(ctx context.Context, listeners map[PortKind]net.Listener) 
 	// Draining needs the links: a transaction continues only while its primary is known to serve.
 	g.linkCtx, unlink = context.WithCancel(context.WithoutCancel(ctx))
 	g.addNodes(slices.Concat(g.opt.Nodes, g.directory.remembered()))
+	g.linkLoops.Go(func() { g.watchLeases(g.linkCtx) })
 	defer g.directory.book.Flush()
 	var clients sync.WaitGroup
 	clients.Go(func() { g.watchPath(ctx) })
@@ -365,7 +372,11 @@ func (g *Gateway) execute(actions []Action) (ended int) {
 		case AbortDial:
 			g.conns[a.Client].sendCommand(a)
 		case Forward:
-			g.conns[a.Client].sendCommand(a)
+			s := g.conns[a.Client]
+			if !s.to.reads {
+				s.lease = g.leases[s.to.Node]
+			}
+			s.sendCommand(a)
 		case Disconnect:
 			if a.Abort {
 				g.abortServerConn(g.conns[a.Client])

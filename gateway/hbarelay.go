@@ -157,8 +157,11 @@ func (h *hbaCheck) serve(ctx context.Context, c *pgsession.Client, needsPassword
 	inTime()
 	g.logins.complete(s.port)
 	slot.finish()
-	s.duplex(func() { pumpMessages(server, c.Conn) }, func() {
-		pumpMessages(c, server.Conn)
+	g.mu.Lock()
+	s.claimByPID(server.Key)
+	g.mu.Unlock()
+	s.duplex(func() { pumpMessages(leasedWriter{server, s}, c.Conn) }, func() {
+		pumpMessages(leasedWriter{c, s}, server.Conn)
 		_ = c.Close() // sends close_notify
 	})
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/gateway/lease"
 	"github.com/pgquorum/pgquorum/internal/lookup"
 	"github.com/pgquorum/pgquorum/internal/poll"
 )
@@ -177,6 +178,7 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 		if m.Tunnel {
 			m.tunnels = tunnels
 		}
+		g.takeGrant(ctx, l, m.Lease) // before the update lets a connection begin
 		g.exposure.learn(m)
 		g.clientSockets.learn(m) // Postgres' TCP settings, for the clients' connections
 		g.followListening(m)
@@ -232,7 +234,8 @@ func (g *Gateway) removeLink(n cluster.NodeName, id uint64) {
 func (g *Gateway) sendProbes(c net.Conn, l *link) error {
 	for heartbeat := true; ; {
 		g.mu.Lock()
-		q := LinkRequest{Ask: l.probe, Cancel: l.nextCancel()}
+		q := LinkRequest{Ask: l.probe, Cancel: l.nextCancel(), Lease: lease.Request{Holder: g.holderID, Sent: leaseClock()}}
+		claims := g.takeClaims(l)
 		report := heartbeat || l.statsDue
 		l.statsDue, q.Unprepared = false, report && g.unprepared() // Unprepared: a switchover has to wait for us
 		if report {
@@ -243,8 +246,10 @@ func (g *Gateway) sendProbes(c net.Conn, l *link) error {
 		if report {
 			q.Self, q.gatewayBaseline, q.KnowsTunnels = g.stats(), supportedGateway, true
 		}
-		if err := writeLine(c, q); err != nil {
-			return err
+		for _, line := range append(claims, q) {
+			if err := writeLine(c, line); err != nil {
+				return err
+			}
 		}
 		beat := time.After(untilHeartbeat(time.Now()))
 		if !heartbeat { // the node reads no faster, so a crowd's probes would queue up there, ahead of lookups
@@ -286,6 +291,7 @@ func (g *Gateway) removeNodes(nodes []Node) {
 			delete(g.linkErrors, name)
 			g.directory.forget(name)
 			delete(g.orphans, name)
+			delete(g.leases, name)
 			gone = append(gone, name)
 		}
 	}

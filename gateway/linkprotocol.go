@@ -14,6 +14,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/gateway/lease"
 	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
@@ -48,6 +49,8 @@ type NodeUpdate struct {
 	// Tunnel tells the gateway to reach Postgres through tunnels to the address of this link. runLink sets tunnels then.
 	Tunnel  bool `json:"tunnel,omitempty"`
 	tunnels *tunnelRoute
+
+	Lease lease.Grant `json:"lease,omitzero"` // answers the last LinkRequest.Lease; zero: this node ends no backends
 
 	RequiresHBA bool `json:"requires_hba,omitempty"` // LoginLookup.Check has to precede every login here
 
@@ -134,6 +137,10 @@ type LinkRequest struct {
 	KnowsTunnels bool `json:"knows_tunnels,omitempty"`
 
 	Cancel *RelayedCancel `json:"cancel,omitempty"` // for other gateways
+
+	Lease lease.Request `json:"lease,omitzero"` // comes with Ask; zero: the gateway holds no leases, and is left alone
+
+	Claims *claimReport `json:"claims,omitempty"` // if set, the other fields are unset; only for a node that has granted a lease
 
 	Login *LoginLookup  `json:"login,omitempty"` // if set, the other fields are unset
 	Found *clientLookup `json:"found,omitempty"` // likewise

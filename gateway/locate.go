@@ -5,7 +5,6 @@ package gateway
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -39,7 +38,7 @@ func (g *Gateway) findClient(node cluster.NodeName, b clientauth.Backend) *clien
 	for _, s := range g.conns {
 		switch end := s.end.Load(); {
 		case end == nil || end.node != node:
-		case len(s.cancelKey) >= 4 && binary.BigEndian.Uint32(s.cancelKey) == b.PID:
+		case s.cancelKey != nil && pidOf(s.cancelKey) == b.PID:
 			return &clientLookup{b, remoteAddress(s.client), true}
 		case s.cancelKey == nil && end.sourcePort == b.From.Port():
 			found.Client = remoteAddress(s.client)

@@ -141,6 +141,7 @@ func (cs *clientSession) loginAtServer(ctx context.Context, timeout time.Duratio
 			}
 			cs.g.mu.Lock()
 			s.cancelKey, s.encrypted = b.Key, b.Encrypted()
+			s.claimByPID(b.Key)
 			cs.g.mu.Unlock()
 			return b, nil
 		}

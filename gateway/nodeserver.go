@@ -18,6 +18,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/gateway/lease"
 	"github.com/pgquorum/pgquorum/internal/connlimit"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgformat/clientauth"
@@ -91,6 +92,8 @@ type NodeServer struct {
 	ClientTCP func() *clientauth.TCPSettings
 	// Listening, if set, returns where the running Postgres listens.
 	Listening func() clientauth.Listening
+	// Leases, if set, are granted to the gateways that ask for one.
+	Leases *Leases
 	// Pulse, if set, paces the heartbeats.
 	Pulse *poll.Pulse
 
@@ -127,8 +130,9 @@ type serviceSample struct {
 
 // linkedGateway is the node's state for one link.
 type linkedGateway struct {
-	due       chan struct{} // signalled when an update is due
-	lastProbe atomic.Uint64 // the latest probe
+	due       chan struct{}               // signalled when an update is due
+	lastProbe atomic.Uint64               // the latest probe
+	grant     atomic.Pointer[lease.Grant] // the latest; no older than lastProbe
 	stats     atomic.Pointer[view.Gateway]
 	cancels   []RelayedCancel // for the next update; guarded by NodeServer.mu
 	open      atomic.Int64    // its share of NodeServer.open
@@ -163,6 +167,7 @@ func (h *NodeServer) Serve(ctx context.Context, c *tls.Conn) {
 	h.limit.Add(c.NetConn())
 	defer h.limit.Remove(c.NetConn())
 	l := &linkedGateway{due: make(chan struct{}, 1), conn: c, since: time.Now(), introduced: make(chan struct{}, 1), found: make(chan clientLookup, 2)}
+	l.grant.Store(new(lease.Grant))
 	h.mu.Lock()
 	h.links[l] = true
 	h.mu.Unlock()
@@ -233,7 +238,7 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 	for heartbeatDue := true; ; {
 		// Read the probe first, so that the sample is newer than it.
 		n := NodeUpdate{Answer: l.lastProbe.Load(), Logins: h.Login != nil, Cancels: h.takeCancels(l), RequiresHBA: h.RequireCheck, nodeBaseline: supportedNode}
-		n.Direct, n.Tunnel = direct, tunnel
+		n.Direct, n.Tunnel, n.Lease = direct, tunnel, *l.grant.Load()
 		n.Moves, n.KeepsReaders = h.Moves != nil, h.Moves != nil && h.Moves.KeepsReaders()
 		n.ReaderLogins = h.ReaderLogins != nil && h.ReaderLogins()
 		n.FindsCommits = h.Commits != nil && h.Commits.FindsCommits()
@@ -343,21 +348,50 @@ func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGate
 			}
 			return
 		}
-		if q.gatewayBaseline == supportedGateway {
-			l.knowsTunnels.Store(q.KnowsTunnels)
-			l.supported.Store(true)
+		if q.Claims != nil {
+			h.recordClaims(l, q.Claims, from)
+			return
 		}
-		notify(l.introduced)
-		if q.Self != nil && size <= maxStatsBytes && len(q.Self.Ports) <= maxStatsPorts {
-			h.recordStats(l, q, from)
-		}
-		// A CancelRequest may arrive at another gateway than its session's, so the node passes it on to the others.
-		h.relayCancel(l, q.Cancel)
-		if l.lastProbe.Swap(q.Ask) != q.Ask {
-			notify(l.due)
-			time.Sleep(minPollInterval) // rate limit
-		}
+		h.takeProbe(l, q, size, from)
 	})
+}
+
+// takeProbe handles a gateway's probe or heartbeat, which was a line of this size.
+func (h *NodeServer) takeProbe(l *linkedGateway, q LinkRequest, size int, from netip.Addr) {
+	if q.gatewayBaseline == supportedGateway {
+		l.knowsTunnels.Store(q.KnowsTunnels)
+		l.supported.Store(true)
+	}
+	if q.Self != nil && size <= maxStatsBytes && len(q.Self.Ports) <= maxStatsPorts {
+		h.recordStats(l, q, from)
+	}
+	if h.Leases != nil && q.Lease.Holder != 0 { // before the first update, which would say that there are no leases
+		l.grant.Store(new(h.Leases.grant(q.Lease, l.label(from))))
+	}
+	notify(l.introduced)
+	// A CancelRequest may arrive at another gateway than its session's, so the node passes it on to the others.
+	h.relayCancel(l, q.Cancel)
+	if l.lastProbe.Swap(q.Ask) != q.Ask {
+		notify(l.due)
+		time.Sleep(minPollInterval) // rate limit
+	}
+}
+
+// label returns the gateway's name, or else its address.
+func (l *linkedGateway) label(from netip.Addr) string {
+	if stats := l.stats.Load(); stats != nil && stats.Name != "" {
+		return stats.Name
+	}
+	return from.String()
+}
+
+func (h *NodeServer) recordClaims(l *linkedGateway, r *claimReport, from netip.Addr) {
+	h.mu.Lock()
+	alias := l.alias
+	h.mu.Unlock()
+	if h.Leases != nil {
+		h.Leases.record(r, from, alias)
+	}
 }
 
 // recordStats takes a gateway's statistics. A switchover waits for its open transactions, and for its pending sessions: those

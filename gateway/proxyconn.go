@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/internal/poll"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
 // Gets a client a connection to a server. The routing machine (machine.go) decides under the gateway's lock, and must
@@ -38,7 +39,12 @@ type proxyConn struct {
 	outlivesClient bool   // a CancelRequest, after which some drivers disconnect at once; see also routineWatch.visits
 	kept           bool   // the client stays connected when the server connection ends
 
-	end atomic.Pointer[serverEnd] // of server, for other goroutines
+	lease *heldLease       // set before the command Forward, under Gateway.mu; nil: it needs none
+	claim clientauth.Claim // of its backend; zero: none; guarded by Gateway.mu
+
+	end         atomic.Pointer[serverEnd] // of server, for other goroutines
+	interrupted atomic.Bool
+	aborted     atomic.Bool // see abortServerConn
 }
 
 // connCommand is a machine action addressed to one connection.
@@ -67,6 +73,7 @@ func (s *proxyConn) sendCommand(a Action) {
 // still reach the client.
 func (s *proxyConn) interrupt() {
 	now := time.Now()
+	s.interrupted.Store(true)
 	_ = s.server.SetWriteDeadline(now)
 	_ = s.server.SetReadDeadline(now.Add(flushGrace))
 	if s.kept {
@@ -229,4 +236,5 @@ func (g *Gateway) unregister(s *proxyConn) {
 	defer g.mu.Unlock()
 	g.execute(g.m.Step(ClientLeft{Client: s.id}))
 	delete(g.conns, s.id)
+	s.releaseClaim()
 }

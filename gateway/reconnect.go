@@ -63,7 +63,7 @@ func (cs *clientSession) reconnect(ctx context.Context, v pgsession.Verdict) {
 	}
 	if len(v.Again) > 0 {
 		// GuardStale makes the use of a prepared statement fail if that no longer fits its tables on this server.
-		_, _ = b.Write(cs.state.GuardStale(v.Again, !checked))
+		b.send(cs.state.GuardStale(v.Again, !checked))
 	}
 	cs.attachBackend(ctx, b)
 }

@@ -23,9 +23,9 @@ func (s *proxyConn) forward(packet []byte) bool {
 // slot is this login's place among the limited number that may run at once.
 func (s *proxyConn) relay(slot *loginSlot, admit func() bool) {
 	client, server := rawconn.New(s.client), streamOf(s.server)
-	s.duplex(func() { _ = pump(server, client, nil) }, func() {
+	s.duplex(func() { _ = pump(leasedWriter{server, s}, client, nil) }, func() {
 		if admit() {
-			_ = pump(client, server, slot.relayedResponse)
+			_ = pump(leasedWriter{client, s}, server, slot.relayedResponse)
 		}
 	})
 }

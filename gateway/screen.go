@@ -42,14 +42,20 @@ func (g *Gateway) screenLogin(ctx context.Context, s *proxyConn, slot *loginSlot
 			last = g.askScreen(ctx, l, s, last.Since)
 		}
 		if last.Verdict == clientauth.NeedsLogin || last.Verdict == clientauth.Admitted {
-			_, err = s.client.Write(b[:n])
+			_, err = leasedWriter{s.client, s}.Write(b[:n])
 		}
 		b.Release()
 		if err != nil {
 			return false
 		}
 	}
-	return last.Verdict == clientauth.Admitted
+	if last.Verdict != clientauth.Admitted {
+		return false
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	s.claimByPort(last.Since)
+	return true
 }
 
 // askScreen logs a refusal, because the gateway cannot write one into the client's TLS connection.

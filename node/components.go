@@ -136,6 +136,7 @@ func (n *node) watchers() []component {
 		if n.inPlace == nil {
 			list = append(list, component{"tablespaces", infallible(s.watchTablespaces)}, component{"wal archive", infallible(s.maintainWALArchive)})
 			list = append(list, component{"store for standby clusters", infallible(n.demotion.publishStore)})
+			list = append(list, component{"gateway leases", infallible(func(ctx context.Context) { n.gateways.Leases.Run(ctx, &n.pulse) })})
 			// These two check that clients get through the gateways, and that the nodes' Postgres ports are open.
 			list = append(list, component{"entrance", infallible(entranceWatch{n}.run)}, component{"ports", infallible(portWatcher{n}.run)})
 		}

@@ -320,6 +320,7 @@ func (n *node) openPostgres() error {
 		n.inPlace = &inPlace{pg: pgctl.InPlaceOf(p), fail: n.fail}
 		n.pg, n.server.pg = n.inPlace.pg, n.inPlace.pg
 	}
+	n.grantLeases(p)
 	if err := n.openTunnels(p); err != nil {
 		return err
 	}

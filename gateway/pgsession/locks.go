@@ -135,3 +135,20 @@ func (s *Session) MovingLocks() *Locks {
 	}
 	return s.handover.locks
 }
+
+// lockingPins are the holds behind which there may be an advisory lock.
+var lockingPins = []string{pinLock, pinLongStatement, pinQueryString, "DO", "CALL"}
+
+var transactionLockFunctions = []nameHash{
+	hashName("pg_advisory_xact_lock"), hashName("pg_advisory_xact_lock_shared"),
+	hashName("pg_try_advisory_xact_lock"), hashName("pg_try_advisory_xact_lock_shared"),
+}
+
+// MayHoldAdvisoryLock reports whether the client may have been told that it has an advisory lock which it still holds
+// (PROTOCOL 16.53). That is so whenever the session's state is not known.
+func (s *Session) MayHoldAdvisoryLock() bool {
+	u := &s.routines
+	isUnknown := s.pinnedBy != "" || s.tracking == trackingNothing || u.pinReason() != "" || (u.unverified && u.catalog == nil)
+	bySession := slices.ContainsFunc(s.holds, func(h hold) bool { return slices.Contains(lockingPins, h.why) })
+	return isUnknown || bySession || (s.txStatus != txIdle && u.namesTransactionLock)
+}

@@ -92,3 +92,30 @@ func TestLocksMoveOnlyAsCounted(t *testing.T) {
 		t.Errorf("only %d sessions have moved", moves)
 	}
 }
+
+// TestMayHoldAdvisoryLock: only a session that is known to have no such lock outlasts the gateway's lease (PROTOCOL 16.53).
+func TestMayHoldAdvisoryLock(t *testing.T) {
+	const transactionLock = "Q begin | > C | > Z T | Q select pg_try_advisory_xact_lock(1) | > C | > Z T"
+	for history, want := range map[string]bool{
+		"Q select 1 | > C | > Z I":                    false,
+		"Q create temp table t (i int) | > C | > Z I": false,
+		"Q listen jobs | > C | > Z I":                 false,
+		"Q call lead() | > C | > Z I":                 true,
+		tookLock:                                      true,
+		tookLock + " | Q select 1":                    true,
+		tookLock + " | Q discard all | > C | > Z I":   false,
+		transactionLock + " | Q select 1":             true,
+		transactionLock + " | Q commit | > C | > Z I": false,
+	} {
+		s := NewSession()
+		play(s, history)
+		s.routines.catalog = nil
+		if !want && s.routines.unverified && !s.MayHoldAdvisoryLock() {
+			t.Errorf("%s: it has no lock, although its database's routines are not known", history)
+		}
+		s.UseCatalog(&Catalog{})
+		if got := s.MayHoldAdvisoryLock(); got != want {
+			t.Errorf("%s: it may hold one: %t", history, got)
+		}
+	}
+}

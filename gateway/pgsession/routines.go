@@ -36,6 +36,8 @@ type routineUse struct {
 	missed         bool     // see MissCatalog
 	lasting        bool     // the work that was lost with the last server may have had an effect
 
+	namesTransactionLock bool // any of its statements has, by one of transactionLockFunctions
+
 	scanner  callScanner
 	scanning bool // the rest of a long message is SQL
 }
@@ -65,6 +67,7 @@ func (s *Session) TrackFrontendPart(b []byte) {
 
 func (s *Session) trackCall(h nameHash) {
 	s.routines.addName(h)
+	s.routines.namesTransactionLock = s.routines.namesTransactionLock || slices.Contains(transactionLockFunctions, h)
 	// The routine may create a trigger that reads the text of statements, as for an audit. Until the transaction ends,
 	// the catalog then cannot tell whether a "probe", a statement that the gateway adds to writes, would be seen.
 	if c := s.routines.catalog; c != nil && c.installsReader(h) {

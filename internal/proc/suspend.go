@@ -29,6 +29,9 @@ func (c *Children) SuspendAll(except int) error {
 	return SuspendDescendants(os.Getpid(), except)
 }
 
+// Suspended reports whether SuspendAll was called since the last EndSuspension.
+func (c *Children) Suspended() bool { return c.suspended.Load() }
+
 // EndSuspension lets new children run again. It continues no process.
 func (c *Children) EndSuspension() { c.suspended.Store(false) }
 

@@ -35,10 +35,12 @@ const RelayProtocol = "pgquorum-relay/1"
 const (
 	maxRelayed = 256 // sessions that a node forwards, and as many that it receives
 
-	// A relayed session ends once its two nodes have had no link for linkPatience. The kernel would take a quarter of an
-	// hour to give up on a machine that has lost power.
-	linkPatience = 10 * time.Second
-	linkInterval = time.Second
+	// A relayed session ends once its two nodes have had no link for a time. The kernel would take a quarter of an hour to give
+	// up on a machine that has lost power. The client is disconnected first, because the backend's end frees its locks.
+	forwarderPatience = 2 * time.Second
+	receiverPatience  = 5 * time.Second
+	formerPatience    = 10 * time.Second // that of both ends in 0.4.0
+	linkInterval      = 500 * time.Millisecond
 )
 
 // relayRequest describes a client of the gateway's container.
@@ -48,6 +50,9 @@ type relayRequest struct {
 
 	// OwnUser is true if it uses the socket as root or as the gateway's user, who can both act as the node's user anyway.
 	OwnUser bool `json:"own_user,omitempty"`
+
+	// EndsFirst is true if the Forwarder has only forwarderPatience.
+	EndsFirst bool `json:"ends_first,omitempty"`
 }
 
 type relayAnswer struct {
@@ -137,20 +142,22 @@ func (s *sessionCount) add(node cluster.NodeName) error {
 
 func (s *sessionCount) remove() { s.open.Add(-1) }
 
-// whileLinked returns a context that ends once isLinked has been false for linkPatience.
-func whileLinked(ctx context.Context, isLinked func() bool) (context.Context, context.CancelFunc) {
+// whileLinked returns a context that ends once isLinked has been false for a time. That is counted in ticks, so a
+// node that was stalled has all of it to link again.
+func whileLinked(ctx context.Context, patience time.Duration, isLinked func() bool) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
 		defer cancel()
 		tick := time.Tick(linkInterval)
-		for lastLinked := time.Now(); time.Since(lastLinked) < linkPatience; {
+		for unlinked := time.Duration(0); unlinked < patience; {
 			select {
 			case <-ctx.Done():
 				return
 			case <-tick:
 			}
+			unlinked += linkInterval
 			if isLinked() {
-				lastLinked = time.Now()
+				unlinked = 0
 			}
 		}
 	}()

@@ -62,6 +62,7 @@ func (f *Forwarder) forward(ctx context.Context, client net.Conn, request relayR
 		answerRelay(client, err)
 		return
 	}
+	request.EndsFirst = true
 	primary, err := f.dial(ctx, request.Primary)
 	if err == nil {
 		err = requestRelay(primary, request)
@@ -70,7 +71,7 @@ func (f *Forwarder) forward(ctx context.Context, client net.Conn, request relayR
 	if err != nil {
 		return
 	}
-	ctx, cancel := whileLinked(ctx, func() bool { return f.own.Members.IsLinkedDataNode(request.Primary) })
+	ctx, cancel := whileLinked(ctx, forwarderPatience, func() bool { return f.own.Members.IsLinkedDataNode(request.Primary) })
 	defer cancel()
 	relay(ctx, client, primary)
 }

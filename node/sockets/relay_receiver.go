@@ -64,7 +64,11 @@ func (r *Receiver) Serve(ctx context.Context, client *tls.Conn) {
 		return
 	}
 	allowSlowReader(client.NetConn())
-	ctx, cancel := whileLinked(ctx, isLinked) // the session ends if the two nodes lose their link for long
+	patience := formerPatience
+	if request.EndsFirst {
+		patience = receiverPatience
+	}
+	ctx, cancel := whileLinked(ctx, patience, isLinked) // the session ends if the two nodes lose their link for long
 	defer cancel()
 	r.serve(ctx, client, request)
 }

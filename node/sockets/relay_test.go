@@ -291,9 +291,9 @@ func TestSilentClientDelaysNoStop(t *testing.T) {
 func TestRelayEndsWithoutLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var isLinked atomic.Bool
-		ctx, cancel := whileLinked(t.Context(), isLinked.Load)
+		ctx, cancel := whileLinked(t.Context(), receiverPatience, isLinked.Load)
 		defer cancel()
-		time.Sleep(linkPatience - 2*linkInterval)
+		time.Sleep(receiverPatience - 2*linkInterval)
 		isLinked.Store(true)
 		time.Sleep(time.Hour)
 		if ctx.Err() != nil {
@@ -304,7 +304,7 @@ func TestRelayEndsWithoutLink(t *testing.T) {
 		client, _ := net.Pipe()
 		server, _ := net.Pipe()
 		relay(ctx, client, halfCloser{server})
-		if took := time.Since(lost); took < linkPatience-linkInterval || took > linkPatience {
+		if took := time.Since(lost); took < receiverPatience-linkInterval || took > receiverPatience {
 			t.Errorf("the session has ended after %v", took)
 		}
 	})
