@@ -32,6 +32,7 @@ import (
 	"github.com/pgquorum/pgquorum/setup/carry"
 	"github.com/pgquorum/pgquorum/setup/drift"
 	"github.com/pgquorum/pgquorum/setup/scaffold"
+	"github.com/pgquorum/pgquorum/setup/starter"
 )
 
 // One binary is the container's entrypoint, the operator's command line, and each of the node's child processes. This
@@ -73,7 +74,7 @@ func hiddenCommands() map[string]handler {
 		strings.Join(gatewayproc.Args, " "): nodeGatewayCommand, "watchdog": watchdogCommand, "archive": archiveCommand,
 		"wal-get": walGetCommand, "entrypoint": entrypointCommand, "docs": docsCommand, scrub.Command: scrubCommand,
 		past.Command: restoreBesideCommand, "ports": portsCommand, "carry": carryCommand, tunnelproc.Command: tunnelsCommand,
-		"drift": driftCommand, "provide": provideCommand, guardianCommand: runGuardian, nodeCommand: runNodeInPlace,
+		"drift": driftCommand, "provide": provideCommand, starter.Command: starterCommand, guardianCommand: runGuardian, nodeCommand: runNodeInPlace,
 	}
 }
 
@@ -269,6 +270,20 @@ func provideCommand(ctx context.Context, in invocation) int {
 func portsCommand(ctx context.Context, in invocation) int {
 	if err := scaffold.Ports(ctx, in.args, in.stdout); err != nil {
 		fmt.Fprintln(in.stderr, err)
+		return exitFailure
+	}
+	return exitOK
+}
+
+// starterCommand is PID 1 of a container beside the node of a spread project.
+func starterCommand(ctx context.Context, in invocation) int {
+	signals, release := signals.Signals()
+	defer release()
+	log, flush := newLogger(config.Config{}, in.stderr)
+	defer flush()
+	_, err := untilStop(ctx, signals, func(ctx context.Context) error { return starter.Run(ctx, in.args, log) })
+	if err != nil {
+		fmt.Fprintf(in.stderr, "pgquorum %s: %v\n", starter.Command, err)
 		return exitFailure
 	}
 	return exitOK

@@ -153,7 +153,19 @@ PATH="$PATH:/usr/libexec/docker" # where Docker's own packages have docker-init
 exec docker-init -- dockerd --cgroup-parent="$3" --host "unix://$2/docker.sock"`
 
 // Boot switches a machine on and waits for its Docker. A machine that is on stays as it is.
-func (l *Lab) Boot(ctx context.Context, machine string) error {
+func (l *Lab) Boot(ctx context.Context, machine string) error { return l.boot(ctx, machine, true) }
+
+// BootWithoutAddress is Boot for a machine whose address comes from a VPN that is not up yet. GiveAddress follows.
+func (l *Lab) BootWithoutAddress(ctx context.Context, machine string) error {
+	return l.boot(ctx, machine, false)
+}
+
+// GiveAddress gives a machine its address in the lab's network.
+func (l *Lab) GiveAddress(ctx context.Context, machine string) error {
+	return l.runInNetwork(ctx, machine, "ip addr add "+l.Address(machine)+"/24 dev eth0")
+}
+
+func (l *Lab) boot(ctx context.Context, machine string, withAddress bool) error {
 	if l.pid(machine) != 0 {
 		return nil
 	}
@@ -183,7 +195,10 @@ func (l *Lab) Boot(ctx context.Context, machine string) error {
 	if err == nil {
 		at := l.Address(machine)
 		card := net.HardwareAddr(append([]byte{2, 0}, net.ParseIP(at).To4()...)) // the same at each boot, because ARP caches keep it for a minute
-		err = l.runInNetwork(ctx, machine, "ip link set lo up; ip addr add "+at+"/24 dev eth0; ip link set eth0 address "+card.String()+" up")
+		err = l.runInNetwork(ctx, machine, "ip link set lo up; ip link set eth0 address "+card.String()+" up")
+	}
+	if err == nil && withAddress {
+		err = l.GiveAddress(ctx, machine)
 	}
 	if err == nil {
 		_, err = io.WriteString(ready, "\n")

@@ -27,7 +27,7 @@ func catchIfService(args []string) chan os.Signal {
 		return nil
 	}
 	switch args[1] {
-	case "run", "gateway", "archive", "in-place", "in-place-node":
+	case "run", "gateway", "archive", "starter", "in-place", "in-place-node":
 		return catchAll()
 	default:
 		return nil

@@ -33,7 +33,7 @@ retire() { stop && echo "retire-$node" >>log; }
 find_drift() { [ -n "${drift_found:-}" ] && echo "$drift_found"; }
 has_gateway() { false; }
 rejects_files() { false; }
-for name in admit dismiss note_deployed running begin_trial end_trial await_node await_redundancy; do eval "$name() { :; }"; done
+for name in admit dismiss note_deployed running begin_trial start_starter end_trial await_node await_redundancy; do eval "$name() { :; }"; done
 `
 
 // TestDeployOrder: the primary moves at most once, and not to a machine that the run has added.

@@ -24,6 +24,7 @@ func (s spread) manifest() (string, error) {
 		return "", err
 	}
 	l := lines{"# pgquorum init wrote this file for the script " + DeployFile + ".", "format 1", "service " + s.Service, "node-service " + s.nodeService()}
+	l.addf("starter-service %s", s.starterService())
 	for _, m := range s.Machines {
 		l.addf("machine %s %s %s", m.Name, m.Address, m.role())
 	}

@@ -72,6 +72,9 @@ func (v override) text() string {
 	for i, name := range v.names {
 		services.nest(quote(name)+":", v.node(i))
 	}
+	if v.spreads() {
+		services.nest(quote(v.starterService())+":", v.starter())
+	}
 	out.nest("services:", services)
 	for _, name := range v.volumes() {
 		volumes.addf("%s: {}", quote(name))
@@ -117,11 +120,15 @@ func (v override) checkNames() error {
 	for _, s := range v.project.Services {
 		hosts = append(hosts, hostNames(s)...)
 	}
+	ourHosts := slices.Concat(v.names, v.machineNames())
+	if v.spreads() {
+		ourHosts = append(ourHosts, v.starterService())
+	}
 	for _, c := range []struct {
 		kind         string
 		ours, theirs []string
 	}{
-		{"host", slices.Concat(v.names, v.machineNames()), hosts},
+		{"host", ourHosts, hosts},
 		{"volume", v.volumes(), v.project.Volumes},
 		{"secret", []string{v.secret(SecretFile), v.secret(GatewayKeyFile)}, v.project.Secrets},
 	} {

@@ -184,6 +184,7 @@ func (s spread) explain() string {
 		l.addf("- %s on %s %s.", m.Name, m.Address, s.describe(m, i == 0))
 	}
 	l.addf("- %s keeps its names and ports on each machine with data, and leads to the primary.", s.Service)
+	l.addf("- %s gets Docker's socket, to start the database after a reboot if the machine's address comes late, as from a VPN.", s.starterService())
 	l.addf("\n  %s\n", s.deployCommand())
 	l.addf("The machines must reach each other on the ports %d and %d.\n", s.raftPort, s.postgresPort())
 	l = append(l, s.changedHabits()...)

@@ -119,6 +119,7 @@ func TestEachMachineAsComposeLoadsIt(t *testing.T) {
 					}
 				}
 				gateway := services[target.Service]
+				checkStarter(t, services[target.starterService()], node)
 				for network := range node.Networks {
 					if _, joined := gateway.Networks[network]; !joined {
 						t.Errorf("the gateway is not on %s", network)
@@ -128,6 +129,21 @@ func TestEachMachineAsComposeLoadsIt(t *testing.T) {
 					t.Errorf("the gateway knows %v, and the node %v", gateway.ExtraHosts, node.ExtraHosts)
 				}
 			})
+		}
+	}
+}
+
+// checkStarter: the container that has Docker's socket needs no image of its own, and has none of the user's files or variables.
+func checkStarter(t *testing.T, starter, node types.ServiceConfig) {
+	if starter.Image != node.Image || starter.Build != nil || !slices.Equal(starter.Profiles, node.Profiles) {
+		t.Errorf("the starter has the image %s and the profiles %v, and the node %s and %v", starter.Image, starter.Profiles, node.Image, node.Profiles)
+	}
+	if len(starter.Ports)+len(starter.Environment)+len(starter.Secrets) > 0 {
+		t.Errorf("the starter has %v, %v and %v", starter.Ports, starter.Environment, starter.Secrets)
+	}
+	for _, mount := range starter.Volumes {
+		if mount.Source != "" && mount.Target != "/var/run/docker.sock" && mount.Target != programPath {
+			t.Errorf("the starter mounts %s", mount.Source)
 		}
 	}
 }

@@ -135,7 +135,7 @@ func (p *project) removeUser(machine string) {
 func (p *project) startApplication(machines ...string) {
 	p.t.Helper()
 	for _, machine := range machines {
-		p.run(machine, "docker compose ps --services | sort", `^db\ndb-node\n$`)
+		p.run(machine, "docker compose ps --services | sort", `^db\ndb-node\ndb-starter\n$`)
 		before := p.containers(machine, "db db-node")
 		p.sh(machine, "docker compose up -d")
 		if p.containers(machine, "db db-node") != before {
@@ -209,6 +209,11 @@ func (p *project) primary(machine string) string {
 // cutPowerInTurn takes the three machines, whose nodes are db1 to db3, one after the other.
 func (p *project) cutPowerInTurn() {
 	p.t.Helper()
+	p.cutPowerAndBoot(func(machine string) { p.must(p.lab.Boot(p.ctx, machine)) })
+}
+
+func (p *project) cutPowerAndBoot(boot func(machine string)) {
+	p.t.Helper()
 	for i, machine := range []string{first, second, third} {
 		role := "no primary"
 		if p.primary(machine) == fmt.Sprint("db", i+1) {
@@ -216,7 +221,7 @@ func (p *project) cutPowerInTurn() {
 		}
 		others := slices.DeleteFunc(p.machinesWithUsers(), func(m string) bool { return m == machine })
 		p.during(fmt.Sprintf("power cut of machine %d with %s", i+1, role), others, func() { p.must(p.lab.PowerCut(p.ctx, machine)) })
-		p.must(p.lab.Boot(p.ctx, machine))
+		boot(machine)
 		p.primary(machine)
 		p.awaitUsers(p.machinesWithUsers()...)
 	}
@@ -231,6 +236,7 @@ func (p *project) leave(from, server string) {
 	p.t.Helper()
 	p.during("leave", []string{server}, func() { p.run(from, p.block("spread-leave"), "runs the single server") })
 	p.run(server, "docker compose exec -T db test ! -e /usr/local/bin/pgquorum; ls; docker compose ps -a --services | sort", `\napp\ndb\n$`)
+	p.run(server, "docker ps -aq -f name=db-starter", `^$`)
 	for _, machine := range p.machinesWithUsers() {
 		if machine != server {
 			p.run(machine, "docker compose ps -a --services", `^app\n$`)

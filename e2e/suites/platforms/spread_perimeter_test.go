@@ -59,6 +59,7 @@ func TestSpreadPerimeter(t *testing.T) {
 
 	p.startOldGateway(third, "bridge", released)
 	p.run(first, p.block("spread-update"))
+	p.run(third, "docker compose ps --services", "db-starter")
 	p.makePrimary("db1")
 	const throughOld = "docker exec -e PGPASSWORD=weak old psql -XAtw -U feeds -h $(docker exec old hostname -i) -c \"" + howSeen + `"`
 	p.run(third, throughOld, `^10.0.0.3\|t\n$`)

@@ -44,7 +44,7 @@ func TestSpreadRelease(t *testing.T) {
 	p.run(first, "docker compose exec -T db pgquorum switchover db3")
 
 	p.during("the two commands", []string{first}, func() { p.run(first, p.block("spread"), "removed db2", "removed db3") })
-	p.run(first, "docker ps -a --format '{{.Names}}' | sort", `^feeds-app-1\nfeeds-db-1\nfeeds-db-node-1\n$`)
+	p.run(first, "docker ps -a --format '{{.Names}}' | sort", `^feeds-app-1\nfeeds-db-1\nfeeds-db-node-1\nfeeds-db-starter-1\n$`)
 	p.startApplication(second, third)
 	p.cutPowerInTurn()
 
@@ -58,13 +58,16 @@ func TestSpreadRelease(t *testing.T) {
 	p.leave(second, fourth)
 }
 
+// TestSpreadWitness also gives each machine its addresses only after Docker has started.
 func TestSpreadWitness(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
 	p := startProject(t)
+	p.publishOnLateAddress()
 	p.during("the two commands", []string{first}, func() { p.run(first, p.block("spread-witness")) })
-	p.run(third, "docker compose ps --services", `^db-node\n$`)
+	p.run(third, "docker compose ps --services | sort", `^db-node\ndb-starter\n$`)
 	p.startApplication(second)
-	p.cutPowerInTurn()
+	p.cutPowerAndBoot(p.bootBeforeVPN)
+	p.checkStopIsKept(second)
 	p.leave(first, first)
 }
 

@@ -18,6 +18,7 @@ is_secret() { case $1 in .secrets/*) true ;; *) false ;; esac; }
 is_superseded() { false; }
 replaced_files() { files "$state/new"; files "$state/good"; }
 has_gateway() { true; }
+start_starter() { :; } # nothing here is bound to the machine's address
 node_network() { echo --network host; }
 
 # run_program OPTIONS IMAGE ARGUMENT... runs pgquorum in a container of its own.

@@ -322,6 +322,7 @@ apply() {
 	if has_gateway; then
 		renew_gateway "$1" || roll_back "$db"
 	fi
+	start_starter
 	end_trial "$1"
 	if [ "$before" = "$(running "$pg"; running "$db")" ]; then
 		echo "up to date"

@@ -17,7 +17,7 @@ first_node() { all_nodes | head -n 1; }
 
 locate() {
 	dir=$(cd "$root" && pwd)
-	pg=$(entry node-service) db=$(entry service)
+	pg=$(entry node-service) db=$(entry service) starter=$(entry starter-service)
 	state=$HOME/.deploy-$project-$db
 	override=$place/$(entry override) machine_file=$place/$own/machine.yml
 }
@@ -258,6 +258,7 @@ runs_single_server() {
 
 start_gateway() { bring_up "$db"; }
 start_beside_gateway() { :; } # the other services are the user's to start
+start_starter() { quietly bring_up "$starter" || fail "runs, but $starter does not start. Correct the cause, and deploy again."; }
 
 # start IMAGE waits for nothing, because the node may need others that have yet to start.
 start() {
@@ -382,7 +383,7 @@ remove_containers() {
 
 # retire is for a machine that --hosts no longer names. Its gateway stays, for an application that still runs there.
 retire() {
-	remove_containers "$pg"
+	remove_containers "$starter" "$pg"
 	echo "stopped the node on $1. Its volume is left as it was. Run 'docker compose down' there once the application has moved."
 }
 
@@ -411,7 +412,7 @@ return_to_single_server() {
 			rm "$dir/$override"
 		fi
 	fi
-	remove_containers "$pg"
+	remove_containers "$starter" "$pg"
 	if is_in_place "$dir"; then loaded=all; else loaded=own; fi
 	quietly compose_in "$dir" $loaded up -d --no-deps "$db"
 	rm -f "$dir/$machine_file" "$dir/$place/$own/deployed"
@@ -431,7 +432,7 @@ leave_here() {
 
 # leave_elsewhere keeps the files, with which Compose can still remove the application and the volumes.
 leave_elsewhere() {
-	remove_containers "$db" "$pg"
+	remove_containers "$starter" "$db" "$pg"
 	rm -f "$dir/$place/$own/deployed"
 	echo "stopped the database's containers"
 }
