@@ -61,6 +61,7 @@
 //	gate.go                blocks and unblocks clients                  gateControl
 //	admission.go           when a new primary lets clients in           admissionState
 //	syncrep.go             synchronous replication                      syncRepState
+//	attendance.go          which members are gone, or not steady yet    attendance
 //	forgery.go             acknowledgements that no standby has sent    commitProbes
 //
 // Postgres and its data:

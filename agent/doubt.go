@@ -130,11 +130,15 @@ func (m *Machine) recordHeard() {
 	m.doubts.heardAt = m.now
 }
 
-// primarySilence is for how long this voter blames the primary for not renewing its lease. Time for which this node may
-// be to blame is left out. An election begins when that reaches the lease's length on a majority (PROTOCOL 5.1.a).
-func (m *Machine) primarySilence() time.Duration {
-	return max(0, m.watched(m.voter.grants.Last)-m.doubt()-m.deafFor())
+// silenceSince is for how long this node blames a peer that has been silent since then. Time for which this node may be
+// to blame is left out.
+func (m *Machine) silenceSince(then time.Duration) time.Duration {
+	return max(0, m.watched(then)-m.doubt()-m.deafFor())
 }
+
+// primarySilence is for how long this voter blames the primary for not renewing its lease. An election begins when that
+// reaches the lease's length on a majority (PROTOCOL 5.1.a).
+func (m *Machine) primarySilence() time.Duration { return m.silenceSince(m.voter.grants.Last) }
 
 // discountPauses takes this node's pauses out of the times for which Postgres has seemed to hang.
 func (m *Machine) discountPauses(f *Facts) {

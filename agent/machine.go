@@ -32,20 +32,20 @@ type Options struct {
 	RestoreIgnored string // why PGQUORUM_RESTORE has no effect
 
 	// Settings of the node.
-	Witness     bool           // it only votes, and has no Postgres
-	Learner     bool           // it is a read replica, which never votes or wins
-	Priority    int            // breaks ties in an election; zero: it never wins
-	LeaseMS     int64          // the lease that the environment asks for; zero: any will do
-	Mode        cluster.Mode   // likewise
-	Degrade     time.Duration  // how long synchronous standbys may be missing before fewer suffice; zero: never
-	CommitLimit time.Duration  // how long commits may wait without progress before they are terminated; zero: never
-	Drain       time.Duration  // how long a planned change waits for open transactions; zero: a second
-	StopTimeout time.Duration  // how long a planned stop may take, unless it still advances
-	StopGuard   time.Duration  // how long a planned stop may wait for the other nodes to be healthy
-	StopSmart   bool           // a planned stop gives sessions time to end by themselves
-	Rejoin      cluster.Rejoin // whether it may be rewound or cloned
-	Archive     bool           // this node keeps WAL for the backups
-	InPlace     bool           // the node runs in the place of a single server: see inplace.go
+	Witness     bool            // it only votes, and has no Postgres
+	Learner     bool            // it is a read replica, which never votes or wins
+	Priority    int             // breaks ties in an election; zero: it never wins
+	LeaseMS     int64           // the lease that the environment asks for; zero: any will do
+	Mode        cluster.Mode    // likewise
+	Degrade     cluster.Degrade // when the primary of a pair goes on alone
+	CommitLimit time.Duration   // how long commits may wait without progress before they are terminated; zero: never
+	Drain       time.Duration   // how long a planned change waits for open transactions; zero: a second
+	StopTimeout time.Duration   // how long a planned stop may take, unless it still advances
+	StopGuard   time.Duration   // how long a planned stop may wait for the other nodes to be healthy
+	StopSmart   bool            // a planned stop gives sessions time to end by themselves
+	Rejoin      cluster.Rejoin  // whether it may be rewound or cloned
+	Archive     bool            // this node keeps WAL for the backups
+	InPlace     bool            // the node runs in the place of a single server: see inplace.go
 
 	KeepSlowPrimary bool // a primary with a slow disk or network does not hand over (PROTOCOL 26.6)
 
@@ -83,6 +83,7 @@ type Machine struct {
 	voter       voterState
 	watchdog    watchdogState
 	doubts      doubtState
+	attendance  attendance
 	slow        slownessState
 	pace        paceState
 	timeline    timeline
@@ -125,6 +126,8 @@ func New(opt Options) *Machine {
 		tasks:    taskState{timeouts: map[TaskKind]int{}},
 		promise:  promiseState{durable: opt.Promise, inMemory: opt.Promise},
 		watchdog: watchdogState{alive: opt.Watchdog},
+
+		attendance: attendance{},
 	}
 	m.connectJobs()
 	m.node.dataDirState = dataDirState{disk: cluster.DiskUnknown, floor: opt.Floor}
@@ -264,6 +267,9 @@ func (m *Machine) advance() {
 		return
 	}
 	m.maintainLease()
+	if m.attendance.observe(&m.core, m.silenceSince) {
+		m.status.expedite()
+	}
 	m.membership.registerBoot()
 	m.pause.step()
 	m.recovery.step()

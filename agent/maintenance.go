@@ -103,9 +103,20 @@ func (m *Machine) onCloneConfirmed(e Done) {
 // new timeline, pg_rewind can wrongly find nothing to do (PROTOCOL 8.3.c).
 func (m *Machine) startFirstCheckpoint() {
 	isPromoted := m.isPrimary() && m.pg.ReadWrite && m.st.Phase == cluster.PhasePromoted
-	if isPromoted && !m.node.hasCheckpoint && m.mayStart(TaskFirstCheckpoint, maxBackgroundDelay) {
+	isDue := isPromoted && !m.node.hasCheckpoint && !isAboutToDegrade(&m.core)
+	if isDue && m.mayStart(TaskFirstCheckpoint, maxBackgroundDelay) {
 		m.runTask(Task{Kind: TaskFirstCheckpoint, Limit: 10 * time.Minute})
 	}
+}
+
+// isAboutToDegrade reports whether this new primary expects to go on alone in a moment (PROTOCOL 3.4.b). It is the
+// checkpointer that then tells commits to wait no more, and it does not while it writes a checkpoint at full speed.
+func isAboutToDegrade(c *core) bool {
+	if c.opt.Degrade != cluster.DegradeAuto || c.now >= c.epochAt+cluster.MinDegrade {
+		return false
+	}
+	standby := c.st.DegradableStandby(c.opt.Degrade)
+	return standby != 0 && !c.present(c.peers.get(standby))
 }
 
 // onFirstCheckpointDone tells the peers at once whether they can be rewound to this primary now.

@@ -206,6 +206,7 @@ func (m *Machine) onReceived(e Received) {
 	if m.st != nil {
 		m.dispatchMessage(p, e.Env)
 	}
+	m.attendance.hear(p, m.now)
 }
 
 // dispatchMessage passes the content of an envelope to its job.

@@ -91,6 +91,7 @@ func (m *Machine) Status() cluster.Status {
 		GrantAgeMS: -1,
 		LeaseMS:    m.opt.LeaseMS,
 		Mode:       m.opt.Mode,
+		Degrade:    new(m.opt.Degrade),
 		Leaving:    m.stop.begun,
 		Unused:     m.unused(),
 		Task:       m.currentActivity(),
@@ -187,6 +188,7 @@ func (m *Machine) addMemberStatus(s *cluster.Status) {
 	s.GrantAgeMS = m.primarySilence().Milliseconds()
 	s.NoGrantYet = !m.voter.hasGranted
 	s.Evidence = m.evidence()
+	m.attendance.addStatus(&m.core, s)
 	s.SlowMS = m.slow.took.Milliseconds()
 	s.Restoring = m.restoreProgress()
 	if lag := m.lagSeconds(); lag >= 0 {
@@ -337,6 +339,9 @@ func (m *Machine) Service() view.Service {
 		Standby:  m.standbyService(),
 		KeptFrom: m.st.LosslessSince(),
 		Stopped:  m.node.plannedStop,
+	}
+	if m.st.DegradableStandby(m.opt.Degrade) != 0 {
+		s.DegradeMS = m.opt.Degrade.After().Milliseconds()
 	}
 	if m.electing() { // the open election counts, so that gateways leave the old primary at once (PROTOCOL 16.2)
 		s.Epoch = m.st.Election.Epoch

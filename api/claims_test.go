@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
@@ -36,6 +37,24 @@ func TestNotRedundantIfANodeCouldNotRejoin(t *testing.T) {
 	v.Local.Problems.Add(cluster.ProblemFileAccess, cluster.SeverityError, "postgres lacks permissions", "")
 	if d := Status(v); d.Redundancy != "no" {
 		t.Errorf("redundant %s", d.Redundancy)
+	}
+}
+
+// TestPairCaveat: the status says what the raft leader's PGQUORUM_DEGRADE does, unless that is of a release that does not tell.
+func TestPairCaveat(t *testing.T) {
+	for want, degrade := range map[string]*cluster.Degrade{
+		"writes stop if a data node fails, until it is back or PGQUORUM_DEGRADE, if set, has passed": nil,
+		"writes stop if a data node fails, until it is back":                                         new(cluster.DegradeNever),
+		"writes stop for 45s if a data node fails, and are then on one node until it is back":        new(cluster.Degrade(45 * time.Second)),
+		"commits are on one node after a data node fails, until it is back":                          new(cluster.DegradeAuto),
+	} {
+		v := onPrimary()
+		v.State.Members[2].Witness, v.State.D.Set = true, v.State.D.Set[:2]
+		leader, _ := v.StatusOf(v.Leader)
+		leader.Degrade = degrade
+		if got := Status(v).Caveat; got != want {
+			t.Errorf("the caveat is %q, want %q", got, want)
+		}
 	}
 }
 

@@ -82,7 +82,7 @@ func describeCluster(v *view.View) status.Doc {
 	d.Restore, d.Progress = restoreStatus(v), cmp.Or(upgradeProgress(v), restoreProgress(v))
 	d.Redundancy, d.ReplaceCommand = redundancy(v), replaceCommand(v.DeployScript, d.Members)
 	if d.Redundant {
-		d.Caveat = redundancyCaveat(s)
+		d.Caveat = redundancyCaveat(v)
 	}
 	d.History, d.Changes, d.Refuses = history(s), allOutages(v), readOnlyReason(v)
 	d.ClusterName, d.Config, d.Restart, d.Scheduled = clusterName(v), configStatus(v), restartStatus(v), scheduledStatus(v)
@@ -386,7 +386,8 @@ func redundancy(v *view.View) string {
 }
 
 // redundancyCaveat says what the loss of a node would cost a redundant cluster, or returns "".
-func redundancyCaveat(s *cluster.State) string {
+func redundancyCaveat(v *view.View) string {
+	s := v.State
 	var all []string
 	if s.Paused {
 		all = append(all, "a failed primary is not replaced while failover is paused")
@@ -394,13 +395,26 @@ func redundancyCaveat(s *cluster.State) string {
 	if s.Async() {
 		all = append(all, "a failover may lose the last commits (async)")
 	} else if standbysLeft := len(s.D.Set) - 2; standbysLeft < s.D.K {
-		text := "writes stop if a data node fails, until it is back"
-		if !s.Paused {
-			text += " or PGQUORUM_DEGRADE, if set, has passed"
-		}
-		all = append(all, text)
+		all = append(all, pairCaveat(v))
 	}
 	return strings.Join(all, ", and ")
+}
+
+// pairCaveat says what the loss of one of two data nodes costs. It is the raft leader's PGQUORUM_DEGRADE that counts.
+func pairCaveat(v *view.View) string {
+	const stops = "writes stop if a data node fails, until it is back"
+	leader, _ := v.StatusOf(v.Leader)
+	switch {
+	case v.State.Paused:
+		return stops
+	case leader == nil || leader.Degrade == nil:
+		return stops + " or PGQUORUM_DEGRADE, if set, has passed"
+	case *leader.Degrade == cluster.DegradeNever:
+		return stops
+	case *leader.Degrade == cluster.DegradeAuto:
+		return "commits are on one node after a data node fails, until it is back"
+	}
+	return fmt.Sprintf("writes stop for %s if a data node fails, and are then on one node until it is back", *leader.Degrade)
 }
 
 // reportedRedundant reports whether any one node can be lost, by what the nodes last found. That needs three voters;

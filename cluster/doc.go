@@ -14,7 +14,7 @@
 //   - Protocol arithmetic: durability.go (quorums), lease.go, lineage.go (timelines), boot.go (rolled-back volumes),
 //     slots.go, space*.go (disk space), speed.go (slow nodes).
 //   - fullrestart.go: why a restart of all nodes needs no election.
-//   - Rare changes of durability: mode.go, merge.go, vacancy.go, pairstop.go.
+//   - Rare changes of durability: mode.go, merge.go, vacancy.go, degrade.go and pairstop.go (one of two goes on alone).
 //   - Procedures: formation.go (bootstrap), upgrade*.go, restore.go, recover.go and lastresort.go (elections that lose
 //     commits), follow.go and demote.go (standby clusters), archive.go (backups), config.go (Postgres' configuration),
 //     restart.go (rolling restart), schedule.go (scheduled switchover), keys.go (key rotation), scrub.go (damaged pages).

@@ -43,7 +43,7 @@ type LeaderView struct {
 	Served   bool          // the primary has served in this epoch
 	Down     *PgDown       // the primary has resigned this epoch; nil: it has not
 	StuckFor time.Duration // how long Stuck has been true
-	Degrade  time.Duration // PGQUORUM_DEGRADE: how long to wait with too few standbys; zero: forever
+	Degrade  Degrade       // this node's PGQUORUM_DEGRADE
 	ShortFor time.Duration // how long LacksSyncStandbys has been true
 
 	InPlace bool // the leader is a node in place, and so the only member (PROTOCOL 27)

@@ -225,7 +225,7 @@ func TestNothingStaysOpen(t *testing.T) {
 func TestMembershipProposalsPass(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := randomWalk(t, func(_, _ *State, _ string) {})
-		v := LeaderView{State: s, Self: drawInc(t), LeaderAge: time.Minute, EpochAge: time.Minute, Degrade: time.Minute}
+		v := LeaderView{State: s, Self: drawInc(t), LeaderAge: time.Minute, EpochAge: time.Minute, Degrade: Degrade(time.Minute)}
 		v.ShortFor = time.Duration(rapid.IntRange(0, 1).Draw(t, "short")) * time.Minute
 		primary := &Status{Epoch: s.Epoch().Epoch, Serving: true, Streaming: true, Position: Position{1, 0x1000}}
 		for i := Incarnation(1); i <= 6; i++ {

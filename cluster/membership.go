@@ -143,10 +143,15 @@ func membershipSteps() []Rule[LeaderView, LeaderOutcome] {
 		{
 			"M320", "9.4, 9.8", "a data voter that has caught up joins the durability set",
 			func(v *LeaderView) bool {
-				return v.caughtUpMember(true) != 0 && v.addsNoQuarantined(v.State.D.With(v.caughtUpMember(true)))
+				return v.nextForSet() != 0 && v.addsNoQuarantined(v.State.D.With(v.nextForSet()))
 			},
+			func(v *LeaderView) LeaderOutcome { return v.proposeDurability("M320", v.State.D.With(v.nextForSet())) },
+		},
+		{
+			"M322", "3.4.c", "but one that was lost must be steady before all commits wait for it again",
+			func(v *LeaderView) bool { return slices.ContainsFunc(v.caughtUpMembers(true), v.mustProveSteady) },
 			func(v *LeaderView) LeaderOutcome {
-				return v.proposeDurability("M320", v.State.D.With(v.caughtUpMember(true)))
+				return wait(fmt.Sprintf("%s is back, and becomes a synchronous standby when it has stayed for a while", v.State.NameOf(v.caughtUpMember(true))))
 			},
 		},
 		{
@@ -165,6 +170,13 @@ func membershipSteps() []Rule[LeaderView, LeaderOutcome] {
 			},
 			func(v *LeaderView) LeaderOutcome {
 				return v.proposeDurability("M330", v.State.D.Without(v.nonStreamingMember()))
+			},
+		},
+		{
+			"M332", "3.4.b", "a majority misses the standby of a pair, and PGQUORUM_DEGRADE is auto: it leaves the durability set",
+			func(v *LeaderView) bool { return len(v.State.D.Set) == 2 && v.goneStandby() != 0 },
+			func(v *LeaderView) LeaderOutcome {
+				return v.proposeDurability("M332", v.State.D.Without(v.goneStandby()))
 			},
 		},
 		{
@@ -332,36 +344,6 @@ func (v *LeaderView) streams(inc Incarnation) bool {
 	return status != nil && slices.ContainsFunc(status.Senders, func(s Sender) bool { return s.streamsTo(name) })
 }
 
-// LacksSyncStandbys reports whether commits lack synchronous standbys. An election or a silent primary does not end
-// that: while two data nodes are partitioned from each other, each may be elected in turn, and neither serves.
-func (v *LeaderView) LacksSyncStandbys() bool {
-	d := v.State.D
-	if v.State.Async() || d.K <= 0 {
-		return false
-	}
-	return v.electing() || v.liveCopies(d) <= d.K
-}
-
-// shouldDegrade reports whether to shrink the durability set (PROTOCOL 3.4). A new epoch first gets time to find
-// standbys.
-func (v *LeaderView) shouldDegrade() bool {
-	if v.Degrade == 0 || v.State.Paused || v.primaryStatus() == nil {
-		return false
-	}
-	// ShortFor is for how long commits have lacked synchronous standbys.
-	return v.ShortFor >= v.Degrade && v.EpochAge >= ServeDeadline
-}
-
-// nonStreamingMember returns the standby of a durability set of two if it does not stream, else zero.
-func (v *LeaderView) nonStreamingMember() Incarnation {
-	for _, inc := range v.State.D.Set {
-		if inc != v.State.Primary() && !v.streams(inc) {
-			return inc
-		}
-	}
-	return 0
-}
-
 // memberToRemove returns a member that has to leave: an operator has removed its name, or another volume runs under
 // that name. The raft leader never removes itself.
 func (v *LeaderView) memberToRemove() *Member {
@@ -490,7 +472,7 @@ func (v *LeaderView) Blocked() bool {
 	return p != nil && !v.commitsComplete(*p) && v.commitsComplete(v.State.D)
 }
 
-// pendingMemberLost reports whether a pending change needs a node that has long been disconnected: the one that it
+// pendingMemberLost reports whether a pending change needs a node that is gone: the one that it
 // adds, or, during a removal, one without which commits would block.
 func (v *LeaderView) pendingMemberLost() bool {
 	p := v.State.Pending
@@ -503,7 +485,8 @@ func (v *LeaderView) pendingMemberLost() bool {
 	}
 	for _, inc := range p.Set {
 		isAdded := !slices.Contains(v.State.D.Set, inc)
-		if (isAdded || blocksCommits) && v.goneFor(inc, LostAfter) {
+		isLost := v.goneFor(inc, LostAfter) || inc == v.goneStandby()
+		if (isAdded || blocksCommits) && isLost {
 			return true
 		}
 	}

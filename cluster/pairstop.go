@@ -4,10 +4,8 @@ package cluster
 
 import "time"
 
-// In a pair, a durability set of two, every commit waits for the one standby. If that fails, the primary goes on alone
-// only after PGQUORUM_DEGRADE, because the standby may be back in a moment. A standby that announces its stop leaves no
-// such doubt, so the raft leader takes it out of the set while it still streams (PROTOCOL 3.4.a). A primary that stops
-// switches over first, and is then such a standby.
+// A standby that announces its stop leaves no doubt that it goes. So the raft leader degrades a pair (degrade.go) while
+// that standby still streams (PROTOCOL 3.4.a). A primary that stops switches over first, and is then such a standby.
 //
 // If the whole cluster stops, the pair has to stay one, so that either node can be elected afterwards.
 
@@ -18,11 +16,10 @@ const StopSkew = time.Second
 // goes on without it. Otherwise it returns zero. The standby may have exited already.
 func (v *LeaderView) StandbyStoppingAlone() Incarnation {
 	s := v.State
-	allowsOneCopy := v.Degrade != 0 && !s.Paused
-	if !allowsOneCopy || s.Async() || v.electing() {
+	if v.electing() {
 		return 0
 	}
-	standby := v.peer(s.onlyStandby())
+	standby := v.peer(s.DegradableStandby(v.Degrade))
 	if standby == nil || standby.Status == nil || !standby.Status.Leaving {
 		return 0
 	}
@@ -40,27 +37,10 @@ func (v *LeaderView) StandbyStoppingAlone() Incarnation {
 	return standby.Inc
 }
 
-// onlyStandby returns the one member that the durability sets have beside the primary, or zero if there are none or more.
-func (s *State) onlyStandby() (standby Incarnation) {
-	for _, m := range s.Members {
-		switch {
-		case m.Inc == s.Primary() || !s.InSets(m.Inc):
-		case standby != 0:
-			return 0
-		default:
-			standby = m.Inc
-		}
-	}
-	return standby
-}
-
 // outlasts reports whether a node has run since the last status of one that stops, and has not been told to stop. A node
 // that came back later may have been stopped together with it.
 func (p *PeerView) outlasts(stopping *PeerView) bool {
-	if !p.isHeard() || p.Status.Leaving || p.Status.Guarded {
-		return false
-	}
-	return p.LinkAge >= stopping.StatusAge
+	return p.stays() && p.LinkAge >= stopping.StatusAge
 }
 
 // mayDropStoppingStandby reports whether the standby of a pair leaves the durability set now.
@@ -69,11 +49,9 @@ func (v *LeaderView) mayDropStoppingStandby() bool {
 	if standby == 0 || v.StopsAloneFor < StopSkew {
 		return false
 	}
-	// Once the standby is out it cannot be elected, so the primary must be able to go on.
 	primary := v.primaryStatus()
-	runs := primary.Role == RoleServing || primary.Role == RolePromoting
 	// It is the checkpointer that tells commits to wait no more, and it does not while it writes the checkpoint after a
 	// promotion. The change would end the stream that releases them meanwhile.
 	wouldDelayCommits := !primary.Checkpoint && v.streams(standby)
-	return runs && primary.StuckWhy == "" && !wouldDelayCommits
+	return primary.couldGoOnAlone() && !wouldDelayCommits
 }

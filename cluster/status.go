@@ -113,6 +113,10 @@ type Status struct {
 
 	NoGrantYet bool `json:"no_grant_yet,omitempty"` // it has granted no lease since its PID 1 started (10.4)
 
+	Degrade  *Degrade      `json:"degrade,omitempty"`  // its PGQUORUM_DEGRADE; nil: its release does not say
+	Missing  []Incarnation `json:"missing,omitempty"`  // the members of the durability set that it finds gone (3.4.b)
+	Unsteady []Incarnation `json:"unsteady,omitempty"` // the other data voters that it has lost a short while ago (3.4.c)
+
 	// These find clocks that are wrong. That is only reported: no decision depends on the time of day (4.11).
 	SentMS  int64                 `json:"sent_ms,omitempty"`  // Unix time by its clock
 	AheadMS map[Incarnation]int64 `json:"ahead_ms,omitempty"` // the peers whose clocks are far ahead of its own, and by how much at least

@@ -320,7 +320,10 @@ func (l *transcript) leader(d *datadriven.TestData) string {
 		case "epoch_age":
 			l.v.EpochAge = l.dur(a)
 		case "degrade":
-			l.v.Degrade = l.dur(a)
+			l.v.Degrade = DegradeAuto
+			if firstValue(a) != "auto" {
+				l.v.Degrade = Degrade(l.dur(a))
+			}
 		case "short":
 			l.v.ShortFor = l.dur(a)
 		case "stops_alone":

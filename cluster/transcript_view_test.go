@@ -45,6 +45,10 @@ func (l *transcript) peer(d *datadriven.TestData) string {
 			}
 		case "guarded":
 			st.Guarded = true
+		case "missing":
+			st.Missing = incs(a.Vals)
+		case "unsteady":
+			st.Unsteady = incs(a.Vals)
 		case "checkpoint":
 			st.Checkpoint = true
 		case "no_grant_yet":

@@ -10,15 +10,14 @@
 
 x-data: &data
   environment:
-    # Stop waiting for synchronous replication after the standby has been down this long. If unset, commits block until
-    # it returns.
-    PGQUORUM_DEGRADE: 30s
+    # If one data node is gone, the other accepts writes alone. If unset, commits block until it returns.
+    PGQUORUM_DEGRADE: auto
 
 services:
   pg1: *data
   pg2: *data
   pg3:
     environment:
-      PGQUORUM_DEGRADE: 30s
+      PGQUORUM_DEGRADE: auto
       PGQUORUM_ROLE: witness
     mem_limit: 64m

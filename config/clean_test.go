@@ -117,6 +117,7 @@ func TestOtherSpellings(t *testing.T) {
 	for _, c := range [][2]string{
 		{"PGQUORUM_MAX_LAG=1 gb", "PGQUORUM_MAX_LAG=1GB"},
 		{"PGQUORUM_MAX_LAG=8Mi", "PGQUORUM_MAX_LAG=8MB"},
+		{"PGQUORUM_DEGRADE=Auto ", "PGQUORUM_DEGRADE=auto"},
 		{"PGQUORUM_DEGRADE=2 min", "PGQUORUM_DEGRADE=120"},
 		{`PGQUORUM_PEERS="pg1", "pg2", "pg3"`, "PGQUORUM_PEERS=pg1,pg2,pg3"},
 		{"PGQUORUM_PEERS=# ours\r\npg1 # here\r\npg2\r\npg3", "PGQUORUM_PEERS=pg1,pg2,pg3"},

@@ -90,7 +90,7 @@ func TestWarnings(t *testing.T) {
 
 // No warning is given for a setting that may be right and cannot be checked here.
 func TestNoFalseWarnings(t *testing.T) {
-	for _, set := range []string{"PGQUORUM_DEGRADE=never", "PGQUORUM_DEGRADE=30s", "PGQUORUM_PEERS=pg2,10.0.0.1,10.0.0.2", "PGQUORUM_STOP_GUARD=90s", "PGQUORUM_STOP_TIMEOUT=1m"} {
+	for _, set := range []string{"PGQUORUM_DEGRADE=never", "PGQUORUM_DEGRADE=30s", "PGQUORUM_DEGRADE=auto", "PGQUORUM_PEERS=pg2,10.0.0.1,10.0.0.2", "PGQUORUM_STOP_GUARD=90s", "PGQUORUM_STOP_TIMEOUT=1m"} {
 		if _, warnings := mustParse(t, envWith(set)); len(warnings) > 0 {
 			t.Errorf("%s: %q", set, warnings)
 		}
@@ -133,7 +133,9 @@ func TestErrors(t *testing.T) {
 		{"PGQUORUM_ROLE=chief", "PGQUORUM_ROLE=\"chief\": must be one of: data, witness, learner"},
 		{"PGQUORUM_DEGRADE=29s", "must be between 30s and 24h0m0s"},
 		{"PGQUORUM_COMMIT_TIMEOUT=4s", "must be between 5s and 24h0m0s"},
-		{"PGQUORUM_DEGRADE=0", "must be never, or a duration such as 30s or 5m"},
+		{"PGQUORUM_DEGRADE=0", "must be never, auto, or a duration such as 30s or 5m"},
+		{"PGQUORUM_DEGRADE=-1ns", "must be never, auto, or a duration"},
+		{"PGQUORUM_COMMIT_TIMEOUT=auto", "must be never, or a duration such as 30s or 5m"},
 		{"PGQUORUM_GATEWAY_PORT=5000", "PGQUORUM_GATEWAY_KEY: is missing, and PGQUORUM_GATEWAY_PORT is set"},
 		{"PGQUORUM_REJOIN=clone,clone", "must be rewind, clone or both"},
 		{"PGQUORUM_STATE_DIR=/var/lib/postgresql/18/docker/x", "must not be inside /var/lib/postgresql/18/docker"},

@@ -16,6 +16,7 @@ import (
 
 	"github.com/caarlos0/env/v11"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/duration"
 )
 
@@ -63,6 +64,7 @@ var (
 	errBool            = errors.New("must be one of 1 0 true false yes no on off")
 	errDuration        = errors.New("must be a duration such as 500ms, 10s, 2m or 14d; a bare number is seconds")
 	errOptionalTimeout = errors.New("must be never, or a duration such as 30s or 5m")
+	errDegrade         = errors.New("must be never, auto, or a duration such as 30s or 5m")
 	errSize            = errors.New("must be a size such as 512kB, 16MB or 1GB; a bare number is bytes")
 	errInt             = errors.New("must be a whole number")
 )
@@ -73,6 +75,7 @@ func parsers() map[reflect.Type]env.ParserFunc {
 		reflect.TypeFor[int]():             func(s string) (any, error) { return parseInt(s) },
 		reflect.TypeFor[time.Duration]():   func(s string) (any, error) { return parseDuration(s) },
 		reflect.TypeFor[OptionalTimeout](): func(s string) (any, error) { return parseOptionalTimeout(s) },
+		reflect.TypeFor[cluster.Degrade](): func(s string) (any, error) { return parseDegrade(s) },
 		reflect.TypeFor[Size]():            func(s string) (any, error) { return parseSize(s) },
 		reflect.TypeFor[List]():            func(s string) (any, error) { return parseList(s), nil },
 	}
@@ -120,6 +123,17 @@ func parseOptionalTimeout(s string) (OptionalTimeout, error) {
 		return 0, errOptionalTimeout
 	}
 	return OptionalTimeout(d), nil
+}
+
+func parseDegrade(s string) (cluster.Degrade, error) {
+	if strings.EqualFold(strings.TrimSpace(s), "auto") {
+		return cluster.DegradeAuto, nil
+	}
+	d, err := parseOptionalTimeout(s)
+	if err != nil || d < 0 {
+		return 0, errDegrade
+	}
+	return cluster.Degrade(d), nil
 }
 
 // parseSize reads a size in the units of Postgres: powers of 1024. It takes those of Docker (16m) and Kubernetes (16Mi)

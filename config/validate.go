@@ -111,8 +111,8 @@ func (p *parser) validateTimeouts() {
 	p.requireDurationRange("PGQUORUM_STOP_TIMEOUT", p.cfg.StopTimeout, time.Second, time.Hour)
 	p.requireDurationRange("PGQUORUM_DRAIN", p.cfg.Drain, cluster.MinDrain, cluster.MaxDrain)
 	p.requireDurationRange("PGQUORUM_STOP_GUARD", p.cfg.StopGuard, 0, time.Hour)
-	if d := time.Duration(p.cfg.Degrade); d != 0 {
-		p.requireDurationRange("PGQUORUM_DEGRADE", d, 30*time.Second, 24*time.Hour)
+	if d := p.cfg.Degrade.After(); d != 0 {
+		p.requireDurationRange("PGQUORUM_DEGRADE", d, cluster.MinDegrade, 24*time.Hour)
 	}
 	if d := time.Duration(p.cfg.CommitTimeout); d != 0 {
 		p.requireDurationRange("PGQUORUM_COMMIT_TIMEOUT", d, 5*time.Second, 24*time.Hour)

@@ -223,7 +223,7 @@ func (m *member) options() node.Options {
 			Self: m.id.incarnation, Name: cfg.Self.Name, Program: cluster.Program{Level: cluster.Level, Version: version},
 			Boot: m.id.boot, Boots: m.id.boots, Port: cmp.Or(cfg.AdvertisePort, cfg.ServerPort()), Ephemeral: m.volumeProblem,
 			Witness: cfg.Witness(), Learner: cfg.Role == config.RoleLearner, Priority: cfg.Priority, LeaseMS: formed.LeaseMS, Mode: mode,
-			Degrade:     time.Duration(cfg.Degrade),
+			Degrade:     cfg.Degrade,
 			CommitLimit: time.Duration(cfg.CommitTimeout), KeepSlowPrimary: !cfg.ReplaceSlow,
 			Archive: cfg.Backup != "" && !cfg.Witness(), InPlace: cfg.InPlace,
 			Drain: cfg.Drain, StopTimeout: cfg.StopTimeout, StopGuard: cfg.StopGuard, StopSmart: cfg.StopMode == "smart",

@@ -182,7 +182,7 @@ func runGateway(ctx context.Context, cfg config.Config, env []string, reread sec
 	commands := gatewayHealth(g)
 	if cfg.GatewaySockets != "" {
 		nodes.Primary = g.Primary
-		local := sockets.Clients{Nodes: nodes, SocketDir: socketDir, Port: cfg.ServerPort(), Wait: cfg.GatewayWait, Log: log}
+		local := sockets.Clients{Nodes: nodes, SocketDir: socketDir, Port: cfg.ServerPort(), Wait: g.Wait, Log: log}
 		if err := local.Start(ctx, opt.NodeEvents); err != nil {
 			return fmt.Errorf("%w: %w", errNoGateway, err)
 		}

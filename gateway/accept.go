@@ -64,7 +64,7 @@ func (g *Gateway) noServerMessage(ctx context.Context, why string) string {
 }
 
 func (g *Gateway) foundNoServer(why string) string {
-	return "the gateway found no server within " + g.opt.Wait.String() + ": " + why
+	return "the gateway found no server within " + g.Wait().String() + ": " + why
 }
 
 func (g *Gateway) withAdvice(ctx context.Context, message string) string {
@@ -150,7 +150,7 @@ func (g *Gateway) routeClient(ctx context.Context, client *net.TCPConn, d PortKi
 			return nil, nil
 		}
 	}
-	until := time.Now().Add(g.opt.Wait)
+	until := time.Now().Add(g.Wait())
 	if g.keepsClient(ctx, client, d, first, until) {
 		g.serveSession(ctx, client, d, first)
 		return nil, nil

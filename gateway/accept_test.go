@@ -89,3 +89,30 @@ func TestAdviceWithoutPrimary(t *testing.T) {
 		}
 	}
 }
+
+// TestWaitOutlastsDegrade: new clients and kept sessions wait for the time that a node reports, and then for their own
+// (PROTOCOL 16.3).
+func TestWaitOutlastsDegrade(t *testing.T) {
+	t.Parallel()
+	const own, degrade = 300 * time.Millisecond, 700 * time.Millisecond
+	l := newSessionLab(t, own, answerQueries, answerQueries)
+	conn := l.login()
+	l.a.publish(view.Service{Epoch: 1, DegradeMS: degrade.Milliseconds()})
+	l.waitPrimary("")
+
+	began := time.Now()
+	if got := l.loginError("app", "disable"); !strings.Contains(got, "no server within 1s") || time.Since(began) < own+degrade {
+		t.Errorf("after %s, a new client gets: %s", time.Since(began), got)
+	}
+	began = time.Now()
+	query(conn, "insert a")
+	if got := firstErrorCode(t, conn); got != codeCannotConnectNow || time.Since(began) < own+degrade {
+		t.Errorf("after %s, a session gets %s", time.Since(began), got)
+	}
+
+	l.a.publish(view.Service{Epoch: 1, Writes: true})
+	l.waitPrimary("a")
+	if got := l.g.Wait(); got != own {
+		t.Errorf("with one node left, clients wait for %s", got)
+	}
+}

@@ -318,7 +318,7 @@ func (w *routineWatch) current(ctx context.Context) (*pgsession.Catalog, error) 
 	w.visits.Store(true)
 	defer w.visits.Store(false)
 	began := time.Now()
-	limit := began.Add(2 * cs.g.opt.Wait) // there was a primary a moment ago, so this is a second failover
+	limit := began.Add(cs.g.opt.Wait + cs.g.Wait()) // there was a primary a moment ago, so this is a second failover
 	for visits := 0; ; visits++ {
 		switch c := shared.since(activeAt); {
 		case c != nil:

@@ -52,7 +52,8 @@ type commitLookup struct {
 // find returns the final finding for a transaction that was sent to a lost server.
 func (c *commitLookups) find(ctx context.Context, g *Gateway, lost Target, trace committrace.Trace) (committrace.Finding, error) {
 	var none committrace.Finding
-	for began := time.Now(); ctx.Err() == nil && time.Since(began) < outcomeWaits*g.opt.Wait; time.Sleep(maxReplicationPoll) {
+	limit := max(outcomeWaits*g.opt.Wait, g.Wait())
+	for began := time.Now(); ctx.Err() == nil && time.Since(began) < limit; time.Sleep(maxReplicationPoll) {
 		g.mu.Lock()
 		at, serves := g.m.primary() // g.m is the routing table, from the nodes' reports
 		finds, linked := g.m.findsCommits(at), len(g.m.nodes) > 0

@@ -105,7 +105,7 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 		}
 		cs.queued = true
 		if limit == nil {
-			cs.queuedAt, limit = time.Now(), time.After(cs.g.opt.Wait)
+			cs.queuedAt, limit = time.Now(), time.After(cs.g.Wait())
 		}
 		cs.mu.Unlock()
 		select {
@@ -186,7 +186,7 @@ func (cs *clientSession) trackFrontend(b []byte) []byte {
 const codeQueryCanceled = "57014"
 
 func (g *Gateway) noPrimaryMessage() string {
-	return "the gateway has reached no primary for " + g.opt.Wait.String()
+	return "the gateway has reached no primary for " + g.Wait().String()
 }
 
 // failQueued ends the session with an error for a queued message. The caller holds cs.mu.

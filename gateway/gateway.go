@@ -44,7 +44,7 @@ type Options struct {
 	Name  string // shown in the nodes' status
 	Nodes []Node
 	TLS   func(cluster.NodeName) *tls.Config // for a link to a node
-	Wait  time.Duration                      // how long a new client waits for a server
+	Wait  time.Duration                      // how long a new client waits for a server; see Gateway.Wait
 	Log   *slog.Logger
 
 	Version, Postgres, Machine string // for the nodes' status; see view.Gateway
@@ -84,7 +84,8 @@ type Gateway struct {
 	preAuth *connlimit.Limit // server connections held by unauthenticated clients
 
 	clientSockets *clientSockets
-	heardPrimary  atomic.Bool // see followListening
+	heardPrimary  atomic.Bool  // see followListening
+	degradeTime   atomic.Int64 // as the routing table has it, for those that do not hold mu
 
 	ownCertificate atomic.Pointer[tls.Certificate] // the user's; nil: clients get the cluster's
 
@@ -323,17 +324,22 @@ func (g *Gateway) followPlans() {
 	if g.m.drain() > 0 {
 		g.heldAt = time.Now()
 	}
+	g.degradeTime.Store(int64(g.m.degradeTime()))
 	g.spares.review()
 	g.reviewReaders()
 	g.reviewMovers()
 }
+
+// Wait is how long a client waits for a primary. It outlasts the time after which one node of a pair goes on alone
+// (PROTOCOL 16.3).
+func (g *Gateway) Wait() time.Duration { return g.opt.Wait + time.Duration(g.degradeTime.Load()) }
 
 // patience returns how much longer a client waits whose own time is up. That time does not run while a switchover drains,
 // nor for a client in a queue while those ahead of it advance (PROTOCOL 16.3).
 func (g *Gateway) patience(d PortKind, inQueue bool) time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	left := time.Until(g.heldAt.Add(g.opt.Wait))
+	left := time.Until(g.heldAt.Add(g.Wait()))
 	if inQueue {
 		return max(left, time.Until(g.advancedAt[d].Add(g.opt.Wait)))
 	}

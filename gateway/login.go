@@ -104,12 +104,12 @@ func (cs *clientSession) acquireServer(ctx context.Context, reader readerKind, l
 // serverLogin logs in over a new connection.
 type serverLogin func(net.Conn) (*pgsession.Server, error)
 
-// loginAtServer gets a server and runs login there, with a timeout for each attempt. It retries for up to Options.Wait,
+// loginAtServer gets a server and runs login there, with a timeout for each attempt. It retries for up to Gateway.Wait,
 // not counting its time in queues that advance. A session that has had a server before returns with a turn, which the caller ends.
 func (cs *clientSession) loginAtServer(ctx context.Context, timeout time.Duration, login serverLogin) (*backend, error) {
 	// A session of the read port may only move to a server that has replayed all that it can have read.
 	floor := readerFloor{g: cs.g, from: cs.lastTarget, kind: keptReader}
-	for limit, attempt := time.Now().Add(cs.g.opt.Wait), 1; ; attempt++ {
+	for limit, attempt := time.Now().Add(cs.g.Wait()), 1; ; attempt++ {
 		queuedAt := time.Now()
 		s, err := cs.acquireServer(ctx, floor.kind, limit)
 		if err != nil {
@@ -123,7 +123,7 @@ func (cs *clientSession) loginAtServer(ctx context.Context, timeout time.Duratio
 			return func() {
 				answered()
 				cs.g.logins.awaitCluster(cs, time.Now())
-				limit = time.Now().Add(cs.g.opt.Wait) // time spent waiting for the client does not count
+				limit = time.Now().Add(cs.g.Wait()) // time spent waiting for the client does not count
 			}
 		}
 		b, resumes := &backend{proxyConn: s, to: s.to}, cs.lastTarget != Target{}

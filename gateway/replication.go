@@ -63,7 +63,7 @@ func (cs *clientSession) confirmCommits(ctx context.Context, b *backend, msgs []
 		return true
 	}
 	h := heldResponse{cs: cs, to: b.to, pid: b.pid(), msgs: msgs, doubt: doubt, exposed: exposed, since: time.Now()}
-	h.deadline = h.since.Add(cs.g.opt.Wait)
+	h.deadline = h.since.Add(cs.g.Wait())
 	if h.await(context.WithoutCancel(ctx)) { // a gateway that stops lets commits finish
 		return true
 	}

@@ -239,6 +239,17 @@ func (t *routingTable) drainingNode() cluster.NodeName {
 	return ""
 }
 
+// degradeTime is the longest time that a linked node reports for a pair to go on with one node, or zero.
+func (t *routingTable) degradeTime() time.Duration {
+	var ms int64
+	for _, e := range t.nodes {
+		if e.service.Cluster == t.chosen {
+			ms = max(ms, e.service.DegradeMS)
+		}
+	}
+	return time.Duration(ms) * time.Millisecond
+}
+
 // keepsSessions reports whether every linked node allows kept sessions. known is false before the first
 // update.
 //

@@ -88,7 +88,11 @@ func (g *Gateway) serveSession(ctx context.Context, raw *net.TCPConn, d PortKind
 	}
 	g.logins.awaitCluster(cs, time.Now())
 	defer g.logins.ignore(cs)
+	awaitServer := func() { _ = raw.SetDeadline(time.Now().Add(g.Wait() + authTimeout)) } // that may take longer than a login
+	awaitServer()
 	b, err := cs.loginAtServer(ctx, authTimeout, func(c net.Conn) (*pgsession.Server, error) {
+		_ = raw.SetDeadline(time.Now().Add(authTimeout))
+		defer awaitServer()
 		return cs.client.Authenticate(ctx, c, g.verifierLookup(ctx))
 	})
 	if err != nil {

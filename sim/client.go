@@ -7,6 +7,9 @@ import (
 	"time"
 )
 
+// clientPatience is how long a client waits for an answer at most.
+const clientPatience = 3 * time.Second
+
 // client writes one transaction after the other, on any primary that admits it.
 type client struct {
 	w   *World
@@ -50,7 +53,7 @@ func (c *client) next() {
 			again()
 		}
 	})
-	c.w.after(c.w.between(300*time.Millisecond, 3*time.Second), func() { // it gives up waiting; the outcome is unknown
+	c.w.after(c.w.between(300*time.Millisecond, clientPatience), func() { // it gives up waiting; the outcome is unknown
 		if gen == c.gen {
 			c.next()
 		}

@@ -39,7 +39,7 @@ func runRequest(t *testing.T, w *World, n *node, r cluster.Request) cluster.Resp
 // joins again with an empty volume (PROTOCOL 5.9).
 func TestFailoverMayLose(t *testing.T) {
 	for seed := range uint64(8) {
-		w, lost, left, witness := newWitnessWorld(t, seed+1, 30*time.Second)
+		w, lost, left, witness := newWitnessWorld(t, seed+1, timedDegrade)
 		left.kill()
 		w.mustRun(t, 40*time.Second)
 		lost.kill()

@@ -12,7 +12,7 @@ import (
 )
 
 // pairDegrade is what init writes for two data nodes and a witness.
-const pairDegrade = 30 * time.Second
+const pairDegrade = cluster.DegradeAuto
 
 // How long commits may be held up in the simulation. The old primary's start as a standby, for which a switchover waits, is
 // sometimes slow.
@@ -51,14 +51,14 @@ func (m *pauseMeter) stop(n *node) {
 func (m *pauseMeter) expectCommits(limit time.Duration) {
 	m.t.Helper()
 	w, at := m.w, m.w.now
-	m.until("a commit", 2*pairDegrade, func() bool { return w.check.lastAck > at+time.Second })
+	m.until("a commit", 2*pairDegrade.After(), func() bool { return w.check.lastAck > at+time.Second })
 	if m.longest > limit {
 		m.t.Fatalf("seed %d: no commit for %s\n%s", w.opt.Seed, m.longest, w.Summary())
 	}
 }
 
 // newPair is a healthy pair beside a witness, in which clients commit.
-func newPair(t *testing.T, seed uint64, degrade time.Duration) (m *pauseMeter, primary, standby, witness *node) {
+func newPair(t *testing.T, seed uint64, degrade cluster.Degrade) (m *pauseMeter, primary, standby, witness *node) {
 	t.Helper()
 	w, primary, standby, witness := newWitnessWorld(t, seed, degrade)
 	w.mustRun(t, time.Duration(1+seed%4)*time.Second) // raft's leader has left the primary in some seeds only
@@ -150,7 +150,7 @@ func TestPairStopsTogether(t *testing.T) {
 }
 
 // TestPairReturnsOneByOne: both data nodes were stopped together, and the witness remembers the standby's last status. The
-// primary that comes back first does not go on alone for that.
+// primary that comes back first does not go on alone for that, but gives the standby time to start.
 func TestPairReturnsOneByOne(t *testing.T) {
 	for seed := range uint64(8) {
 		m, primary, standby, _ := newPair(t, seed+1, pairDegrade)
@@ -158,7 +158,7 @@ func TestPairReturnsOneByOne(t *testing.T) {
 		m.stop(primary)
 		m.until("the standby's exit", 10*time.Second, func() bool { return standby.life == nil })
 		primary.start()
-		m.w.mustRun(t, pairDegrade/2)
+		m.w.mustRun(t, cluster.ReturnWait-time.Second)
 		expectPair(t, m.w)
 	}
 }

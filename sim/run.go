@@ -8,6 +8,7 @@ import (
 	"runtime/debug"
 	"time"
 
+	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
@@ -74,6 +75,9 @@ func (w *World) runPlan(p Plan) error {
 	m.heal()
 	if err := w.Run(11 * time.Second); err != nil { // every node that was asked to stop has stopped by then
 		return err
+	}
+	if w.opt.Degrade == cluster.DegradeAuto {
+		return w.awaitHealthy(recoveryTimeout + agent.MaxProbation)
 	}
 	return w.awaitHealthy(recoveryTimeout)
 }

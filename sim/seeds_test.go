@@ -29,7 +29,9 @@ func seedOptions(seed uint64) Options {
 	case 12:
 		o.Learners = 1
 	case 14:
-		o.Data, o.Witnesses, o.Degrade = 2, 1, 3*time.Second // users have at least 30 s, longer than most faults here
+		o.Data, o.Witnesses, o.Degrade = 2, 1, cluster.Degrade(3*time.Second) // users have at least 30 s, longer than most faults here
+	case 10:
+		o.Data, o.Witnesses, o.Degrade = 2, 1, cluster.DegradeAuto
 	case 7, 15:
 		o.Data = 5
 	}

@@ -132,7 +132,7 @@ func followAdvice(t *testing.T, w *World) cluster.Op {
 // TestLostAtEachStep: each node is lost for good at each step of a restore, an upgrade and their undos. The cluster serves
 // again, at the latest after the command that its status names, and takes a new node (PROTOCOL 20.9, 20.14).
 func TestLostAtEachStep(t *testing.T) {
-	three, pair, async := Options{Seed: 1, Data: 3}, Options{Seed: 1, Data: 2, Witnesses: 1, Degrade: 5 * time.Second}, Options{Seed: 1, Data: 3, Mode: cluster.ModeAsync}
+	three, pair, async := Options{Seed: 1, Data: 3}, Options{Seed: 1, Data: 2, Witnesses: 1, Degrade: cluster.Degrade(5 * time.Second)}, Options{Seed: 1, Data: 3, Mode: cluster.ModeAsync}
 	for name, c := range map[string]struct {
 		replacement
 		Options

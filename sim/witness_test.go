@@ -5,10 +5,15 @@ package sim
 import (
 	"testing"
 	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// timedDegrade is the shortest time that a user can choose.
+const timedDegrade = cluster.Degrade(cluster.MinDegrade)
+
 // newWitnessWorld is a healthy cluster of two data nodes and a witness.
-func newWitnessWorld(t *testing.T, seed uint64, degrade time.Duration) (w *World, primary, standby, witness *node) {
+func newWitnessWorld(t *testing.T, seed uint64, degrade cluster.Degrade) (w *World, primary, standby, witness *node) {
 	t.Helper()
 	w = newWorld(t, Options{Seed: seed, Data: 2, Witnesses: 1, Degrade: degrade, Clients: 3})
 	w.startAll()
@@ -71,9 +76,9 @@ func TestWitnessElectsNoStaleCopy(t *testing.T) {
 // TestOneCopy: with PGQUORUM_DEGRADE a pair resumes writing after the loss of either node, but only after that delay.
 // The copy that was away does not win until it has everything again.
 func TestOneCopy(t *testing.T) {
-	const degrade = 30 * time.Second
+	degrade := timedDegrade.After()
 	for seed := range uint64(8) {
-		w, primary, standby, _ := newWitnessWorld(t, seed+1, degrade)
+		w, primary, standby, _ := newWitnessWorld(t, seed+1, timedDegrade)
 		lost, left := primary, standby
 		if seed%2 == 1 {
 			lost, left = standby, primary
@@ -106,7 +111,7 @@ func TestOneCopy(t *testing.T) {
 // indefinitely.
 func TestOneCopyPartitioned(t *testing.T) {
 	for seed := range uint64(8) {
-		w, a, b, _ := newWitnessWorld(t, seed+1, 30*time.Second)
+		w, a, b, _ := newWitnessWorld(t, seed+1, timedDegrade)
 		for _, x := range [][2]int{{a.idx, b.idx}, {b.idx, a.idx}} {
 			w.net.cut[x[0]][x[1]], w.net.cutPG[x[0]][x[1]] = true, true
 		}
@@ -191,7 +196,7 @@ func checkWritesResume(t *testing.T, w *World) {
 // return to the durability set is pending. The change is reverted (M120), so writes continue.
 func TestLostAgainWhileItReturns(t *testing.T) {
 	for seed := range uint64(6) {
-		w, _, standby, _ := newWitnessWorld(t, seed+1, 30*time.Second)
+		w, _, standby, _ := newWitnessWorld(t, seed+1, timedDegrade)
 		w.mustRun(t, time.Second)
 		standby.kill()
 		if ok, err := w.Until(60*time.Second, func() bool { d := w.check.newest; return len(d.D.Set) == 1 && d.Pending == nil }); err != nil || !ok {
@@ -208,7 +213,7 @@ func TestLostAgainWhileItReturns(t *testing.T) {
 
 // TestSickWhileItReturns: its PID 1 is alive, but it no longer streams.
 func TestSickWhileItReturns(t *testing.T) {
-	w, primary, standby, _ := newWitnessWorld(t, 1, 30*time.Second)
+	w, primary, standby, _ := newWitnessWorld(t, 1, timedDegrade)
 	standby.kill()
 	if ok, err := w.Until(90*time.Second, func() bool { d := w.check.newest; return len(d.D.Set) == 1 && d.Pending == nil }); err != nil || !ok {
 		t.Fatalf("no degradation %v", err)

@@ -25,8 +25,8 @@ type Options struct {
 	Data      int // data nodes
 	Witnesses int
 	Learners  int
-	Later     int           // how many of the last nodes are not in the cluster when it is formed, and not in the others' PGQUORUM_PEERS
-	Degrade   time.Duration // PGQUORUM_DEGRADE
+	Later     int             // how many of the last nodes are not in the cluster when it is formed, and not in the others' PGQUORUM_PEERS
+	Degrade   cluster.Degrade // PGQUORUM_DEGRADE
 	Clients   int
 	Guests    int  // clients of a gateway; zero: there is none
 	Tenants   int  // those whose sessions stay when the primary changes

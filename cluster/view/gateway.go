@@ -112,6 +112,9 @@ type Service struct {
 	Port     int           `json:"port,omitempty"`      // of its Postgres
 	Keys     uint64        `json:"keys,omitempty"`      // the step of key rotation that its Postgres has reached
 
+	// DegradeMS is how long a pair may be without a primary, or hold commits, before one node goes on alone. Zero: none would.
+	DegradeMS int64 `json:"degrade_ms,omitempty"`
+
 	// UnloggedID stays the same for as long as the node's unlogged relations keep their contents. Zero: it is not known.
 	UnloggedID uint64 `json:"unlogged_id,omitempty"`
 

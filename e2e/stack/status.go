@@ -47,6 +47,7 @@ type Status struct {
 type Event struct {
 	Epoch  uint64 `json:"epoch"`
 	What   string `json:"what"`
+	Rule   string `json:"rule"`
 	Detail string `json:"detail"`
 }
 

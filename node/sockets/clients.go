@@ -40,9 +40,9 @@ import (
 // the mounted directories, and tells which node is the primary. isMounted means that a node is on this machine.
 type Clients struct {
 	Nodes
-	SocketDir string // where they look for a server
-	Port      int    // of the gateway, and of every node's Postgres
-	Wait      time.Duration
+	SocketDir string               // where they look for a server
+	Port      int                  // of the gateway, and of every node's Postgres
+	Wait      func() time.Duration // how long a client that arrives now waits for a primary
 	Log       *slog.Logger
 }
 
@@ -193,7 +193,7 @@ func (l remoteListener) Accept() (net.Conn, error) {
 
 // connect waits for a primary that dial can reach, and relays the client to it.
 func (c Clients) connect(ctx context.Context, client net.Conn, dial func(cluster.NodeName) (net.Conn, error)) {
-	waiting, cancel := context.WithTimeout(ctx, c.Wait)
+	waiting, cancel := context.WithTimeout(ctx, c.Wait())
 	defer cancel()
 	why := errNoPrimary
 	for pace, again := poll.Begin(retryDelay), true; again; again = pace.Next(waiting) {

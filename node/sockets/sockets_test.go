@@ -38,7 +38,7 @@ func newLab(t *testing.T, wait time.Duration) *lab {
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	l := &lab{t: t, events: make(chan struct{})}
 	nodes := Nodes{Dir: filepath.Join(dir, "nodes"), Primary: func() cluster.NodeName { return l.primary.Load().(cluster.NodeName) }}
-	l.Clients = Clients{Nodes: nodes, SocketDir: dir, Port: 5432, Wait: wait, Log: slog.New(slog.DiscardHandler)}
+	l.Clients = Clients{Nodes: nodes, SocketDir: dir, Port: 5432, Wait: func() time.Duration { return wait }, Log: slog.New(slog.DiscardHandler)}
 	for _, node := range []cluster.NodeName{"a", "b"} {
 		os.MkdirAll(l.path(node, ""), 0o700)
 		tcp := l.listen("tcp", "127.0.0.1:0")

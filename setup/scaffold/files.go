@@ -99,7 +99,7 @@ func (p project) directory(dir, compose, own string) []file {
 		env += "# Gateways keep spare logins on the standbys, so that sessions go on sooner after a crash.\nPGQUORUM_GATEWAY_SPARES=on\n"
 	}
 	if p.witness && len(p.hosts) <= 3 {
-		env += "# If one of the two data nodes is down for this long, the other accepts writes alone.\nPGQUORUM_DEGRADE=30s\n"
+		env += "# If one of the two data nodes is gone, the other accepts writes alone.\nPGQUORUM_DEGRADE=auto\n"
 	}
 	if p.podman {
 		env += "# After a reboot, Podman starts only containers with this policy. With Docker, delete the line.\nPGQUORUM_RESTART=always\n"

@@ -54,6 +54,24 @@ func TestHostsKeepTheBuildInForce(t *testing.T) {
 	}
 }
 
+// TestHostsDegrade: the 30s that an earlier init has written become auto, and a time that the user has set stays.
+func TestHostsDegrade(t *testing.T) {
+	const machine = "pgquorum-db/machines/db1.yml"
+	p := newUserProject(t)
+	p.write(machine, strings.Replace(p.swap(hostsFlag + " --witness")[machine], "PGQUORUM_DEGRADE: auto", "PGQUORUM_DEGRADE: 30s", 1))
+	p.deploy()
+	if inForce := contents(t, p.dir)["pgquorum-db/machine.yml"]; !strings.Contains(inForce, "PGQUORUM_DEGRADE: 30s") {
+		t.Fatalf("the file in force has no time:\n%s", inForce)
+	}
+	if got := p.swap("")[machine]; !strings.Contains(got, "PGQUORUM_DEGRADE: auto") {
+		t.Errorf("after the repetition:\n%s", got)
+	}
+	p.write("pgquorum-db/settings.env", "PGQUORUM_DEGRADE=30s\n")
+	if got := p.swap("")[machine]; strings.Contains(got, "PGQUORUM_DEGRADE") {
+		t.Errorf("the user's time is overridden:\n%s", got)
+	}
+}
+
 func TestHostsRepeated(t *testing.T) {
 	p := newUserProject(t)
 	staged := p.swap(hostsFlag + " --witness")

@@ -223,7 +223,7 @@ func TestComposeVariablesStayOut(t *testing.T) {
 func TestWitnessAndBackups(t *testing.T) {
 	one := written(t, "--witness", "--backup", "./my backups/")
 	expectCounts(t, one[composeFile], map[string]int{`, "./my backups:/backup"]`: 3, "PGQUORUM_ROLE: witness": 1, "&environment": 1, "\n  env_file: .env": 1})
-	expectCounts(t, one[envFile], map[string]int{"\nPGQUORUM_BACKUP=file:///backup\n": 1, "_KEY=AGE-SECRET-KEY-1": 1, "PGQUORUM_DEGRADE=30s": 1})
+	expectCounts(t, one[envFile], map[string]int{"\nPGQUORUM_BACKUP=file:///backup\n": 1, "_KEY=AGE-SECRET-KEY-1": 1, "PGQUORUM_DEGRADE=auto": 1})
 	if _, made := one["my backups"]; !made {
 		t.Error("the directory is missing")
 	}

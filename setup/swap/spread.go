@@ -149,7 +149,7 @@ func (s spread) nodeOn(m Machine) lines {
 		ports = append(ports, publish(m.Address, s.postgresPort(), s.port))
 	}
 	if s.dataMachines() == 2 && s.settings[degradeVariable] == "" { // otherwise no commit would survive the loss of either
-		environment.addf("%s: 30s", degradeVariable)
+		environment.addf("%s: auto", degradeVariable)
 	}
 	var networks lines
 	for _, name := range s.networkNames() {

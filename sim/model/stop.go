@@ -50,10 +50,11 @@ func (m *Model) changeByTable(s *state) bool {
 }
 
 // membershipView is what a raft leader knows that has each node's last status, and has waited for StopSkew. Commits have
-// not waited for PGQUORUM_DEGRADE yet.
+// not waited for cluster.MinDegrade yet, and nobody is missed. The world "two and a witness" drops a standby at any moment, which
+// covers every timing of 3.4 and 3.4.b.
 func (m *Model) membershipView(s *state) *cluster.LeaderView {
 	p := m.newest(s)
-	v := &cluster.LeaderView{State: p.state, Degrade: longWait, EpochAge: longWait, StopsAloneFor: cluster.StopSkew}
+	v := &cluster.LeaderView{State: p.state, Degrade: cluster.DegradeAuto, EpochAge: longWait, StopsAloneFor: cluster.StopSkew}
 	for i := range m.Nodes {
 		v.Peers = append(v.Peers, cluster.PeerView{Inc: s.id(i).inc(), Linked: s.nodes[i].up == 1, LinkAge: longWait, Status: m.statusOf(s, i)})
 	}
