@@ -226,7 +226,9 @@ func TestManagedYear(t *testing.T) {
 
 	before, after := m.releaseProgram()
 	started := m.Sh(asApp(serverStart))
-	m.deploy("pasted.yml", "beside a refilled volume")
+	// Some versions of Compose recreate db with its dependency, and the others do this.
+	m.Sh("cd etc/dokploy/compose/shop/code; docker compose -p " + m.Name + " up -d --wait db-pgquorum")
+	m.work("beside a refilled volume")
 	m.expect(m.exec("pgquorum version"), "pgquorum "+after)
 	m.expect(asApp(serverStart), started)
 	m.awaitBackup()
