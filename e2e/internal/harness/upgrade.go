@@ -70,3 +70,6 @@ func (tc *Cluster) CheckMajorVersion(want string) {
 		}
 	}
 }
+
+// ClearAttverSQL removes column options that some minor versions of 17 set, and that make pg_upgrade to 18.6 fail.
+const ClearAttverSQL = "SET allow_system_table_mods = on; UPDATE pg_attribute SET attoptions = NULL WHERE attoptions::text LIKE '%pg_attver%'"

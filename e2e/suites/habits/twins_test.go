@@ -106,7 +106,7 @@ func (tw *twins) judge() {
 		tw.awaitNode()
 	}
 	tw.compare(inApp+"/scripts/seen-by-app", inDB+"/scripts/seen-in-db",
-		"docker compose ps -a --format 'service {{.Service}} {{.Image}} {{.State}} {{.Ports}}'")
+		"docker compose ps -a --format 'service {{.Service}} {{.Image}} {{.State}} ({{.Ports}})'")
 }
 
 const status = inDB + "pgquorum status --json || true" // a warning is in the exit code

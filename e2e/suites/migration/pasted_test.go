@@ -240,11 +240,12 @@ func TestManagedYear(t *testing.T) {
 	m.expectBackedUp()
 	m.expectFolders(1)
 
+	m.Sh(asApp(harness.ClearAttverSQL))
 	m.Sh("docker tag " + harness.OfficialImage(t, "18") + ` localhost/library/postgres:18
 		sed -i '0,/postgres:17/s//postgres:18/' updated.yml old.yml; sed -i 's|^\( *\)POSTGRES_PASSWORD.*|&\n\1PGDATA: ` + dataDir + `|' old.yml`)
 	m.deploy("updated.yml", "with the new tag")
 	m.Sh(m.exec("pgquorum status --wait"))
-	m.hear("upgrade")
+	m.T.Log(m.hear("upgrade"))
 	m.work("after the upgrade")
 	m.expect(asApp("select current_setting('server_version_num')::int / 10000"), "18")
 	m.awaitBackup()

@@ -22,7 +22,7 @@ func start17(t *testing.T, set harness.Options, fill func(*harness.Cluster)) *ha
 	}))
 	fill(tc)
 	updateFrom17(tc)
-	tc.MustSQL(tc.PrimaryNode(), clearAttverSQL)
+	tc.MustSQL(tc.PrimaryNode(), harness.ClearAttverSQL)
 	return tc
 }
 

@@ -36,7 +36,7 @@ func TestUpgradeOfOneNode(t *testing.T) {
 	n.start("18")
 	n.run(`chown postgres /space /small; sql "CREATE TABLESPACE space LOCATION '/space'"
 		sql "CREATE TABLE notes AS SELECT 'old' note; CREATE TABLE big TABLESPACE space AS SELECT generate_series(1, 200000) i; CREATE INDEX ON big (i)"
-		sql "` + clearAttverSQL + `"; pgquorum backup --wait`)
+		sql "` + harness.ClearAttverSQL + `"; pgquorum backup --wait`)
 
 	t.Log("a volume is too small")
 	n.run(`sql "CREATE TABLESPACE small LOCATION '/small'"`)

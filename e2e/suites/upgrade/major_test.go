@@ -15,9 +15,6 @@ import (
 	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
-// clearAttverSQL removes column options that some minor versions of 17 set, and that make pg_upgrade to 18.6 fail.
-const clearAttverSQL = "SET allow_system_table_mods = on; UPDATE pg_attribute SET attoptions = NULL WHERE attoptions::text LIKE '%pg_attver%'"
-
 // TestUpgradeCommand upgrades a cluster under a writer from Postgres 17 to 18, rolls back, and upgrades again (PROTOCOL
 // 20). A first attempt fails in the dry run, and changes nothing.
 func TestUpgradeCommand(t *testing.T) {
@@ -40,7 +37,7 @@ func TestUpgradeCommand(t *testing.T) {
 		t.Fatal(err)
 	default:
 		tc.CheckMajorVersion("17")
-		_, err = tc.SQL(tc.Ctx, tc.PrimaryNode(), clearAttverSQL)
+		_, err = tc.SQL(tc.Ctx, tc.PrimaryNode(), harness.ClearAttverSQL)
 		tc.Must(err)
 		tc.RunUpgrade("")
 	}
