@@ -121,9 +121,9 @@ func (s *Session) trackVerbs(bt *batch, m message) {
 
 // reviewVerbs judges the prepared queries by a new catalog.
 func (s *Session) reviewVerbs() {
-	for i, p := range s.prepared {
+	for _, p := range s.prepared.byName {
 		if p.verb == verbRead && s.routines.catalog.callsVolatile(p.message) {
-			s.prepared[i].verb = verbWritingQuery
+			p.verb = verbWritingQuery
 		}
 	}
 }

@@ -9,7 +9,7 @@
 //   - frontend.go and backend.go track the two directions; pipeline.go and batch.go match responses to requests.
 //   - scanner*.go and classify*.go find out what a statement does to its session.
 //   - classify_plain.go and reuse.go spare a plain statement all allocation.
-//   - settings.go, prepared.go and signature.go hold the state to restore; pin.go is state that cannot be restored.
+//   - settings.go, prepared*.go and signature.go hold the state to restore; pin.go is state that cannot be restored.
 //   - sequence.go and snapshot.go are two special cases: the values of currval, and exported snapshots.
 //   - inspect.go asks the server for both kinds of state, in an exchange (exchange.go) that the client does not see.
 //   - catalog.go and routinebody.go find out what a database's routines may do; calls.go and routines.go, which of them ran.

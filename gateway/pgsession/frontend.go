@@ -136,11 +136,18 @@ func (s *Session) resolveExecutes(all []effect) {
 		if e.pins != pinExecute || e.name == "" {
 			continue
 		}
-		p, bySQL := s.lookupStatement([]byte(e.name)), func(h hold) bool { return h == hold{pinPrepare, e.name} }
-		if (p != nil && slices.Equal(p.effects, plainEffects)) || (p == nil && slices.ContainsFunc(s.holds, bySQL)) {
+		p := s.lookupStatement([]byte(e.name))
+		if (p != nil && slices.Equal(p.effects, plainEffects)) || (p == nil && s.preparedBySQL(e.name)) {
 			all[i] = effect{kind: e.kind}
 		}
 	}
+}
+
+// preparedBySQL reports whether a PREPARE since the last inspection has made a statement that the gateway has no copy of.
+func (s *Session) preparedBySQL(name string) bool {
+	// Beyond maxHolds they share one entry. It stands for any name, unless a Parse message was forgotten too.
+	isAmongFurther := slices.Contains(s.holds, hold{why: pinPrepare}) && !slices.Contains(s.holds, hold{why: pinManyStatements})
+	return isAmongFurther || slices.Contains(s.holds, hold{pinPrepare, name})
 }
 
 // trackParse tracks a Parse message.
@@ -197,7 +204,8 @@ func (s *Session) trackBind(bt *batch, m message) bool {
 	all := p.executionEffects()
 	bt.doesWork = bt.doesWork || doesWork(all)
 	bt.bindsUnconfirmed = bt.bindsUnconfirmed || (len(s.batches) > 1 && p != s.lookupConfirmed(name) && findStatement(bt.statements, name) == nil)
-	if slices.ContainsFunc(all, func(e effect) bool { return len(e.sql) > NameMax*16 }) { // a portal lives as long as its transaction
+	// Portals live as long as their transaction, and there may be many with a name.
+	if len(portal) > 0 && slices.ContainsFunc(all, func(e effect) bool { return len(e.sql) > maxPortalBytes }) {
 		all = []effect{{kind: txUnknown, pins: "a very long setting"}}
 	}
 	if slices.Equal(all, plainEffects) {

@@ -78,7 +78,7 @@ func (s *Session) finishInspection() {
 	// unverified means that functions may have left unknown state. The catalog is the gateway's summary of them.
 	s.routines.unverified = s.uninspected // a catalog may have named more settings meanwhile
 	known := s.prepared
-	s.holds, s.settings, s.prepared = nil, nil, nil
+	s.holds, s.settings, s.prepared = nil, nil, preparedSet{}
 	for _, r := range s.own.rows {
 		switch kind, name, value := r[0], r[1], r[2]; kind {
 		case "hold":
@@ -87,7 +87,7 @@ func (s *Session) finishInspection() {
 			s.pinFor(pinListen, name)
 			s.listener.channels = append(s.listener.channels, value)
 		case "statement":
-			s.adoptStatement(name, value, findStatement(known, []byte(name)))
+			s.adoptStatement(name, value, known.byName[name])
 		case "setting":
 			s.adoptSetting(name, value)
 		case "snapshot":
@@ -103,7 +103,6 @@ func (s *Session) finishInspection() {
 		s.Pin(pinManySettings)
 		s.settings = nil
 	}
-	s.limitPrepared()
 	s.doubtsHolds = false
 }
 
@@ -118,7 +117,7 @@ func (s *Session) adoptStatement(name, text string, known *preparedStatement) {
 			s.pin(pinManyStatements)
 		}
 		if known != nil {
-			s.prepared = append(s.prepared, *known)
+			s.keepPrepared(*known)
 		}
 		return
 	}
@@ -135,7 +134,7 @@ func (s *Session) adoptStatement(name, text string, known *preparedStatement) {
 	if known != nil && slices.Equal(known.message, p.message) {
 		p.context = known.context
 	}
-	s.prepared = append(s.prepared, p)
+	s.keepPrepared(p)
 }
 
 // adoptSetting keeps the value of a setting, given as a literal.

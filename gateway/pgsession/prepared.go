@@ -26,6 +26,7 @@ type preparedStatement struct {
 	context   string              // see parseContext
 	stale     staleness           // whether it has failed to fit its tables on the present server
 	position  int                 // position among its batch's Parse and Close messages
+	serial    int                 // its place in the order of a preparedSet
 }
 
 // hasParse reports whether message is the statement's own Parse, and does not run a PREPARE.
@@ -66,7 +67,7 @@ func (s *Session) lookupConfirmed(name []byte) *preparedStatement {
 	if len(name) == 0 {
 		return &s.unnamed
 	}
-	return findStatement(s.prepared, name)
+	return s.prepared.byName[string(name)]
 }
 
 // executionEffects returns the effects of executing the statement. An unknown statement may do anything.
@@ -107,32 +108,18 @@ func (s *Session) recordPrepared(bt *batch) {
 		s.deallocate(p.name)
 		p.context = s.parseContext()
 		if p.message != nil {
-			s.prepared = append(s.prepared, p)
+			s.keepPrepared(p)
 		}
 	}
 	if bt.dropsUnnamed {
 		s.unnamed = preparedStatement{}
 	}
-	if len(bt.statements) > 0 {
-		s.limitPrepared()
-	}
 }
 
-// limitPrepared bounds the memory of the prepared statements.
-func (s *Session) limitPrepared() {
-	size := 0
-	for i := range s.prepared {
-		if size += len(s.prepared[i].message); size > maxPreparedBytes {
-			s.pin(pinManyStatements)
-			s.prepared[i].message = nil
-			if sizeOf(s.prepared[i].effects) > 1<<10 { // they hold the SQL too
-				s.prepared[i].effects = []effect{{kind: txUnknown}}
-			}
-		}
-	}
-	if len(s.prepared) > maxBatches {
+// keepPrepared keeps a statement for the next server, or pins the session if its statements take too much memory.
+func (s *Session) keepPrepared(p preparedStatement) {
+	if !s.prepared.add(p) {
 		s.pin(pinManyStatements)
-		s.prepared = s.prepared[:maxBatches] // an unknown statement may do anything
 	}
 }
 
@@ -149,7 +136,7 @@ func (s *Session) deallocate(name string) {
 	name = name[:min(len(name), NameMax)]
 	// If the session is pinned for having too many statements, another inspection may find that they fit again.
 	s.doubtsHolds = s.doubtsHolds || slices.Contains(s.holds, hold{why: pinManyStatements})
-	s.prepared = slices.DeleteFunc(s.prepared, func(p preparedStatement) bool { return p.name == name })
+	s.prepared.remove(name)
 }
 
 // isNotBegin reports whether the statement is anything but BEGIN.

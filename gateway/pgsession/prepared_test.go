@@ -3,9 +3,11 @@
 package pgsession
 
 import (
+	"bytes"
 	"fmt"
 	"net"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 )
@@ -17,7 +19,7 @@ func TestPreparedBytesLimit(t *testing.T) {
 		play(s, fmt.Sprintf("P p%d %s | S | > 1 | > Z I", i, strings.Repeat("x", 1<<14)))
 	}
 	size := 0
-	for _, p := range s.prepared {
+	for _, p := range s.prepared.byName {
 		size += len(p.message)
 	}
 	play(s, "Q begin | > C | > Z T | Q x | > C | > Z T | B p511 | E | S"+thenShutdown) // it only reads, as all of them
@@ -26,17 +28,71 @@ func TestPreparedBytesLimit(t *testing.T) {
 	}
 }
 
-// TestManyArePrepared: statements may be too many although they are short. The session continues with all of them, or
-// ends.
+// TestManyArePrepared: short statements are bounded by their bytes alone. The session continues with all of them in
+// their order, or ends.
 func TestManyArePrepared(t *testing.T) {
+	const fitting = maxPreparedBytes / (statementOverhead + len("P....p00000.x..."))
 	s := NewSession()
-	for i := range maxBatches + 1 {
-		play(s, fmt.Sprintf("P p%d x | S | > 1 | > Z I", i))
+	var want []byte
+	for i := range fitting {
+		parse := fmt.Sprintf("P p%05d x", i)
+		want = append(want, parseMessage(parse)...)
+		play(s, parse+" | S | > 1 | > Z I")
 	}
-	v := s.ServerLost()
-	steps, _ := s.RestoreSteps()
-	if again := strings.Count(summarize(slices.Concat(steps...)), "P p"); v.Over == "" && again <= maxBatches {
-		t.Errorf("the session continues with %d of %d statements", again, maxBatches+1)
+	if steps, _ := s.RestoreSteps(); s.PinnedBy() != "" || !bytes.HasPrefix(slices.Concat(steps...), want) {
+		t.Errorf("%d statements are not restored in their order: pinned by %q", fitting, s.PinnedBy())
+	}
+	for i := range fitting {
+		play(s, fmt.Sprintf("P q%05d x | S | > 1 | > Z I", i))
+	}
+	if kept := len(s.prepared.byName); s.PinnedBy() != pinManyStatements || kept*statementOverhead > maxPreparedBytes {
+		t.Errorf("%d statements are kept, and the session is pinned by %q", kept, s.PinnedBy())
+	}
+}
+
+// TestClosedStatementsDoNotCount: a driver's cache may replace its statements without end.
+func TestClosedStatementsDoNotCount(t *testing.T) {
+	s := NewSession()
+	for i := range 2 * maxPreparedBytes >> 14 {
+		play(s, fmt.Sprintf("P p%d %s | S | > 1 | > Z I | Q deallocate p%[1]d | > C | > Z I", i, strings.Repeat("x", 1<<14)))
+	}
+	if s.PinnedBy() != "" || s.prepared.bytes != 0 {
+		t.Errorf("%d bytes are counted, and the session is pinned by %q", s.prepared.bytes, s.PinnedBy())
+	}
+}
+
+// TestExecuteAfterManyPrepares: an inspection can still free a session that has run more PREPAREs than it has holds.
+func TestExecuteAfterManyPrepares(t *testing.T) {
+	s := NewSession()
+	for i := range 2 * maxHolds {
+		play(s, fmt.Sprintf("Q prepare p%d as select 1 | > C | > Z I | Q execute p%[1]d | > C | > Z I", i))
+	}
+	if !s.WantsInspection() {
+		t.Errorf("the session is pinned by %q", s.PinnedBy())
+	}
+}
+
+// TestLongSettingByParse: the extended protocol has the same limit for settings as a simple query.
+func TestLongSettingByParse(t *testing.T) {
+	s := NewSession()
+	set := "set a.b = '" + strings.Repeat("x", maxSettingsBytes/2) + "'"
+	play(s, "P - "+set+" | B - | E | S | > 1 | > 2 | > C | > Z I")
+	if steps, _ := s.RestoreSteps(); s.PinnedBy() != "" || len(steps) == 0 || !bytes.Equal(steps[0], encodeQuery(set)) {
+		t.Errorf("the setting is not restored: pinned by %q", s.PinnedBy())
+	}
+}
+
+func BenchmarkPrepare(b *testing.B) {
+	for _, held := range []int{1000, 10_000} {
+		b.Run(strconv.Itoa(held), func(b *testing.B) {
+			s := NewSession()
+			for i := range held {
+				play(s, fmt.Sprintf("P p%d x | S | > 1 | > Z I", i))
+			}
+			for b.Loop() {
+				play(s, "P last x | S | > 1 | > Z I | B p0 | E | S | > 2 | > C | > Z I | Q deallocate last | > C | > Z I")
+			}
+		})
 	}
 }
 

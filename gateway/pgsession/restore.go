@@ -53,20 +53,20 @@ func (s *Session) stateSteps() (steps [][]byte) {
 	for _, e := range s.settings {
 		steps = append(steps, encodeQuery(e.sql))
 	}
-	if len(s.prepared) == 0 {
+	if len(s.prepared.byName) == 0 {
 		return steps
 	}
 	context := s.parseContext()
 	if len(s.reportedBeforeTx) > 0 { // the values are those of a lost transaction
 		context = ""
 	}
-	return append(steps, encodeStatements(s.prepared, context))
+	return append(steps, encodeStatements(s.prepared.oldestFirst(), context))
 }
 
 // encodeStatements returns a step that prepares statements, each under the settings by which its text was first read,
 // such as DateStyle. context is the server's present parseContext. Statements whose types the client knows are also
 // described.
-func encodeStatements(all []preparedStatement, context string) (parses []byte) {
+func encodeStatements(all []*preparedStatement, context string) (parses []byte) {
 	for _, p := range all {
 		if p.context != context {
 			context, parses = p.context, append(parses, encodeRun("", p.context, nil, nil)...)
@@ -148,12 +148,13 @@ func (s *Session) Replay(b *Server) error {
 // replayState runs stateSteps. A statement that no longer fits its tables does not fail it.
 func (s *Session) replayState(b *Server) error {
 	s.stale = staleStatements{}
-	for i := range s.prepared {
-		s.prepared[i].stale = notStale
+	all := s.prepared.oldestFirst()
+	for _, p := range all {
+		p.stale = notStale
 	}
 	// same compares each description with the types that the client was told. If a statement differs or fails, sortOut
 	// prepares them one by one, and gives each such "stale" one a placeholder that fails when it is used.
-	same, fit := signatureCheck(s.prepared), true
+	same, fit := signatureCheck(all), true
 	err := runSteps(b, s.stateSteps(), func(step int, m message) error {
 		if step < len(s.settings) || (m.kind == 'E' && isTransient(m)) {
 			return refuseErrors(step, m)
@@ -164,7 +165,7 @@ func (s *Session) replayState(b *Server) error {
 	if err != nil || fit {
 		return err
 	}
-	return s.stale.sortOut(b, s.prepared)
+	return s.stale.sortOut(b, all)
 }
 
 func refuseErrors(_ int, m message) error {

@@ -25,9 +25,10 @@ const (
 	maxRetryBatches  = 16      // in one transaction
 	maxSettingsBytes = 8 << 10 // bytes of tracked SET statements
 	maxPreparedBytes = 4 << 20 // bytes of tracked Parse messages: a pooler gathers those of all its clients
-	maxBatches       = 4096    // unanswered batches; also limits portals and prepared statements
+	maxBatches       = 4096    // unanswered batches; also limits portals
 	NameMax          = 63      // bytes of an identifier: NAMEDATALEN - 1
 	maxEffects       = 16      // per prepared statement: Postgres allows only one non-empty command
+	maxPortalBytes   = 1 << 10 // of a SET in a named portal
 	maxPendingBytes  = 4 << 20 // bytes tracked for unanswered batches
 )
 
@@ -133,9 +134,9 @@ type Session struct {
 	context          string // caches parseContext; empty whenever reported has changed since
 
 	// What the next server is sent, in this order, to become the same session.
-	settings []effect            // committed SET statements, oldest first
-	prepared []preparedStatement // named statements that the server has confirmed, oldest first
-	unnamed  preparedStatement   // the unnamed statement
+	settings []effect          // committed SET statements, oldest first
+	prepared preparedSet       // named statements that the server has confirmed
+	unnamed  preparedStatement // the unnamed statement
 	// pendingSettings are the SET statements of the open transaction. They join settings only if it commits.
 	pendingSettings []effect
 

@@ -161,7 +161,7 @@ func FuzzSession(f *testing.F) {
 		if v := s.ServerLost(); v.Over == "" {
 			s.RestoreSteps()
 		}
-		for _, p := range s.prepared {
+		for _, p := range s.prepared.byName {
 			if len(p.effects) > maxEffects {
 				t.Errorf("%d effects of a prepared statement are remembered", len(p.effects))
 			}

@@ -68,11 +68,11 @@ func (s *Session) changesSettings() bool {
 func (s *Session) commitChange(e effect) {
 	switch e.resets {
 	case resetEverything:
-		s.settings, s.prepared = nil, nil
+		s.settings, s.prepared = nil, preparedSet{}
 	case resetSettings: // RESET ALL keeps the role
 		s.settings = slices.DeleteFunc(s.settings, func(o effect) bool { return o.setting != "role" && o.setting != "session_authorization" })
 	case resetStatements:
-		s.prepared = nil
+		s.prepared = preparedSet{}
 	case resetStatement:
 		s.deallocate(e.name)
 	case resetNothing:

@@ -100,8 +100,8 @@ func (s *statementSignature) isKnown() bool { return s != nil && s.parameters|s.
 
 // signatureCheck returns a check for the descriptions that a new server sends during a restore. Each starts with a
 // ParameterDescription.
-func signatureCheck(all []preparedStatement) func(message) error {
-	described := slices.DeleteFunc(slices.Clone(all), func(p preparedStatement) bool { return !p.signature.isKnown() })
+func signatureCheck(all []*preparedStatement) func(message) error {
+	described := slices.DeleteFunc(slices.Clone(all), func(p *preparedStatement) bool { return !p.signature.isKnown() })
 	var now *statementSignature // of the statement being described; nil: the columns belong to a query
 	return func(m message) error {
 		if m.kind == 't' && len(described) > 0 {

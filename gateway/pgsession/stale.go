@@ -57,7 +57,7 @@ type staleStatements struct {
 }
 
 // sortOut prepares the statements one by one, after they have failed together.
-func (st *staleStatements) sortOut(b *Server, all []preparedStatement) error {
+func (st *staleStatements) sortOut(b *Server, all []*preparedStatement) error {
 	st.present = true
 	var steps, placeholders [][]byte
 	var checks []func(message) error
