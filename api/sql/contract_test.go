@@ -20,6 +20,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/command"
 	"github.com/pgquorum/pgquorum/cluster/store"
+	"github.com/pgquorum/pgquorum/internal/bytesize"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 	"github.com/pgquorum/pgquorum/tools/needs"
 )
@@ -238,12 +239,13 @@ func TestContractStore(t *testing.T) {
 		}
 		pgtest.Query(t, app, "select pgquorum.store_put('k', 'v', -1, null)")
 		for query, why := range map[string]string{
-			"select pgquorum.store_put('k', repeat('x', 16385))": "at most 16384 bytes",
-			"select pgquorum.store_put('k', null)":               "not null",
-			"select pgquorum.store_put(null, 'v')":               "at least one character",
-			"select pgquorum.store_put('k', 'v', null)":          `"NULL" is not a version number`,
-			"select pgquorum.store_put('k', 'v', ttl => '0')":    "not a time to live",
-			"select * from pgquorum.store_list()":                "permission denied",
+			"select pgquorum.store_put('k', repeat('x', 16385))":   "at most 16384 bytes",
+			"select pgquorum.store_put('k', repeat('x', 1 << 20))": fmt.Sprintf("ERROR: the request is too large: the limit is %s, and %s for", bytesize.Format(bytesMax), bytesize.Format(store.MaxValue)),
+			"select pgquorum.store_put('k', null)":                 "not null",
+			"select pgquorum.store_put(null, 'v')":                 "at least one character",
+			"select pgquorum.store_put('k', 'v', null)":            `"NULL" is not a version number`,
+			"select pgquorum.store_put('k', 'v', ttl => '0')":      "not a time to live",
+			"select * from pgquorum.store_list()":                  "permission denied",
 		} {
 			if rows, err := pgtest.TryQuery(app, query); err == nil || !strings.Contains(err.Error(), why) {
 				t.Errorf("%s: %q, %v, want %q", query, rows, err, why)

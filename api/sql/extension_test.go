@@ -114,6 +114,8 @@ func (f function) definition() string {
 		}
 		value := fmt.Sprintf("$%d", i+1)
 		switch a.kind { // the session's IntervalStyle and DateStyle must not matter
+		case "text":
+			value = "pgquorum.bounded(" + value + ")"
 		case "interval":
 			value = "extract(epoch FROM " + value + ") || 's'"
 		case "timestamptz":

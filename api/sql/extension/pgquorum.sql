@@ -19,6 +19,16 @@ CREATE OR REPLACE FUNCTION pgquorum.node() RETURNS text LANGUAGE sql SECURITY DE
         regexp_replace(session_user, '[^A-Za-z0-9_.-]', '?', 'g'), ' host=''/run/pgquorum,', regexp_replace(current_setting('hba_file'), '/[^/]*/[^/]*$', '/run'), '''')
 $$;
 
+-- PID 1 refuses a call of more than 40 kB, but only after an argument of any size has been quoted and sent.
+CREATE OR REPLACE FUNCTION pgquorum.bounded(argument text) RETURNS text LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF octet_length(argument) > 40960 THEN
+        RAISE program_limit_exceeded USING MESSAGE = 'the request is too large: the limit is 40 kB, and 16 kB for a value in the store';
+    END IF;
+    RETURN argument;
+END
+$$;
+
 -- Who waits must not keep a snapshot: on a standby, WAL that removes old rows would wait for him. So these are procedures, and commit. They
 -- cannot pin their search path, and a database's owner may have set it. So they name the schema of each function, operator and type.
 CREATE OR REPLACE PROCEDURE pgquorum.wait_for_primary(timeout interval DEFAULT '30 s') LANGUAGE plpgsql AS $$
@@ -190,7 +200,7 @@ COMMENT ON FUNCTION pgquorum.log_stats IS 'the applied raft log index of each no
 CREATE OR REPLACE FUNCTION pgquorum.operation(id text)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM operation(%L)', $1))
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM operation(%L)', pgquorum.bounded($1)))
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
 COMMENT ON FUNCTION pgquorum.operation IS 'the state of a command';
@@ -214,7 +224,7 @@ COMMENT ON FUNCTION pgquorum.maintenance IS 'the rolling restart, and the schedu
 CREATE OR REPLACE FUNCTION pgquorum.config_show(node text DEFAULT NULL)
     RETURNS TABLE (name text, value text, source text, pending_restart boolean, in_effect text)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT name, value, source, pending_restart, in_effect FROM config_show(%L)', $1))
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT name, value, source, pending_restart, in_effect FROM config_show(%L)', pgquorum.bounded($1)))
         AS t (name text, value text, source text, pending_restart boolean, in_effect text)
 $$;
 COMMENT ON FUNCTION pgquorum.config_show IS 'the settings of this or another node, with their sources';
@@ -238,7 +248,7 @@ COMMENT ON FUNCTION pgquorum.config_history IS 'the changes in each version of t
 CREATE OR REPLACE FUNCTION pgquorum.hba_list(node text DEFAULT NULL)
     RETURNS TABLE (number bigint, rule text, source text)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT number, rule, source FROM hba_list(%L)', $1))
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT number, rule, source FROM hba_list(%L)', pgquorum.bounded($1)))
         AS t (number bigint, rule text, source text)
 $$;
 COMMENT ON FUNCTION pgquorum.hba_list IS 'the rules in pg_hba.conf of this or another node';
@@ -254,7 +264,7 @@ COMMENT ON FUNCTION pgquorum.backup IS 'take a base backup now';
 CREATE OR REPLACE FUNCTION pgquorum.switchover(node text DEFAULT NULL)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM switchover(%L)', $1))
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM switchover(%L)', pgquorum.bounded($1)))
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
 COMMENT ON FUNCTION pgquorum.switchover IS 'switch over to node, or to the best standby';
@@ -262,7 +272,7 @@ COMMENT ON FUNCTION pgquorum.switchover IS 'switch over to node, or to the best 
 CREATE OR REPLACE FUNCTION pgquorum.switchover_at(at timestamptz, node text DEFAULT NULL, may_lose_slots boolean DEFAULT false)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM switchover_at(%L, %L, %L)', to_json($1 AT TIME ZONE 'UTC') #>> '{}' || 'Z', $2, $3))
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM switchover_at(%L, %L, %L)', to_json($1 AT TIME ZONE 'UTC') #>> '{}' || 'Z', pgquorum.bounded($2), $3))
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
 COMMENT ON FUNCTION pgquorum.switchover_at IS 'schedule a switchover';
@@ -302,7 +312,7 @@ COMMENT ON FUNCTION pgquorum.resume IS 'resume automatic failover';
 CREATE OR REPLACE FUNCTION pgquorum.restart(node text DEFAULT NULL)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM restart(%L)', $1))
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM restart(%L)', pgquorum.bounded($1)))
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
 COMMENT ON FUNCTION pgquorum.restart IS 'restart Postgres on all nodes, standbys first, or only on node';
@@ -326,7 +336,7 @@ COMMENT ON FUNCTION pgquorum.reload IS 'reload the configuration files of Postgr
 CREATE OR REPLACE FUNCTION pgquorum.reinit(node text, may_lose_commits boolean DEFAULT false)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM reinit(%L, %L)', $1, $2))
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM reinit(%L, %L)', pgquorum.bounded($1), $2))
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
 COMMENT ON FUNCTION pgquorum.reinit IS 'clone the standby node again';
@@ -334,7 +344,7 @@ COMMENT ON FUNCTION pgquorum.reinit IS 'clone the standby node again';
 CREATE OR REPLACE FUNCTION pgquorum.reinit_stopping_writes(node text, may_lose_commits boolean DEFAULT false)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM reinit_stopping_writes(%L, %L)', $1, $2))
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM reinit_stopping_writes(%L, %L)', pgquorum.bounded($1), $2))
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
 COMMENT ON FUNCTION pgquorum.reinit_stopping_writes IS 'clone a standby even if commits have to wait for that';
@@ -350,7 +360,7 @@ COMMENT ON FUNCTION pgquorum.rotate_keys IS 'replace the cluster''s certificates
 CREATE OR REPLACE FUNCTION pgquorum.member_add(node text)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM member_add(%L)', $1))
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM member_add(%L)', pgquorum.bounded($1)))
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
 COMMENT ON FUNCTION pgquorum.member_add IS 'allow a new node to join as node';
@@ -358,7 +368,7 @@ COMMENT ON FUNCTION pgquorum.member_add IS 'allow a new node to join as node';
 CREATE OR REPLACE FUNCTION pgquorum.member_remove(node text)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM member_remove(%L)', $1))
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM member_remove(%L)', pgquorum.bounded($1)))
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
 COMMENT ON FUNCTION pgquorum.member_remove IS 'remove node, running or not, and keep its data';
@@ -366,7 +376,7 @@ COMMENT ON FUNCTION pgquorum.member_remove IS 'remove node, running or not, and 
 CREATE OR REPLACE FUNCTION pgquorum.transaction(id text)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM transaction(%L)', $1))
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM transaction(%L)', pgquorum.bounded($1)))
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
 COMMENT ON FUNCTION pgquorum.transaction IS 'show whether transaction id committed, even across a failover';
@@ -374,7 +384,7 @@ COMMENT ON FUNCTION pgquorum.transaction IS 'show whether transaction id committ
 CREATE OR REPLACE FUNCTION pgquorum.config_set(name text, value text)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM config_set(%L, %L)', $1, $2))
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM config_set(%L, %L)', pgquorum.bounded($1), pgquorum.bounded($2)))
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
 COMMENT ON FUNCTION pgquorum.config_set IS 'change settings on all nodes';
@@ -382,7 +392,7 @@ COMMENT ON FUNCTION pgquorum.config_set IS 'change settings on all nodes';
 CREATE OR REPLACE FUNCTION pgquorum.config_reset(name text DEFAULT NULL, node text DEFAULT NULL)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM config_reset(%L, %L)', $1, $2))
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM config_reset(%L, %L)', pgquorum.bounded($1), pgquorum.bounded($2)))
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
 COMMENT ON FUNCTION pgquorum.config_reset IS 'remove settings from the cluster''s configuration, or drop a node''s own values';
@@ -398,7 +408,7 @@ COMMENT ON FUNCTION pgquorum.config_rollback IS 'return to the previous version 
 CREATE OR REPLACE FUNCTION pgquorum.hba_add(rule text, number bigint DEFAULT NULL)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM hba_add(%L, %L)', $1, $2))
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM hba_add(%L, %L)', pgquorum.bounded($1), $2))
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
 COMMENT ON FUNCTION pgquorum.hba_add IS 'add a rule to pg_hba.conf on all nodes';
@@ -406,7 +416,7 @@ COMMENT ON FUNCTION pgquorum.hba_add IS 'add a rule to pg_hba.conf on all nodes'
 CREATE OR REPLACE FUNCTION pgquorum.hba_remove(rule text DEFAULT NULL, number bigint DEFAULT NULL)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM hba_remove(%L, %L)', $1, $2))
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM hba_remove(%L, %L)', pgquorum.bounded($1), $2))
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
 COMMENT ON FUNCTION pgquorum.hba_remove IS 'remove a rule from pg_hba.conf on all nodes';
@@ -414,7 +424,7 @@ COMMENT ON FUNCTION pgquorum.hba_remove IS 'remove a rule from pg_hba.conf on al
 CREATE OR REPLACE FUNCTION pgquorum.store_put(key text, value text, if_version bigint DEFAULT -1, ttl interval DEFAULT NULL)
     RETURNS TABLE (version bigint)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT version FROM store_put(%L, %L, %L, %L)', $1, $2, $3, extract(epoch FROM $4) || 's'))
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT version FROM store_put(%L, %L, %L, %L)', pgquorum.bounded($1), pgquorum.bounded($2), $3, extract(epoch FROM $4) || 's'))
         AS t (version bigint)
 $$;
 COMMENT ON FUNCTION pgquorum.store_put IS 'set key to value, and show its version';
@@ -422,7 +432,7 @@ COMMENT ON FUNCTION pgquorum.store_put IS 'set key to value, and show its versio
 CREATE OR REPLACE FUNCTION pgquorum.store_get(key text, linearizable boolean DEFAULT false)
     RETURNS TABLE (value text, version bigint, ttl_ms bigint)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT value, version, ttl_ms FROM store_get(%L, %L)', $1, $2))
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT value, version, ttl_ms FROM store_get(%L, %L)', pgquorum.bounded($1), $2))
         AS t (value text, version bigint, ttl_ms bigint)
 $$;
 COMMENT ON FUNCTION pgquorum.store_get IS 'show the value of key';
@@ -430,7 +440,7 @@ COMMENT ON FUNCTION pgquorum.store_get IS 'show the value of key';
 CREATE OR REPLACE FUNCTION pgquorum.store_delete(key text, if_version bigint DEFAULT -1)
     RETURNS TABLE (version bigint)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT version FROM store_delete(%L, %L)', $1, $2))
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT version FROM store_delete(%L, %L)', pgquorum.bounded($1), $2))
         AS t (version bigint)
 $$;
 COMMENT ON FUNCTION pgquorum.store_delete IS 'delete key';
@@ -438,7 +448,7 @@ COMMENT ON FUNCTION pgquorum.store_delete IS 'delete key';
 CREATE OR REPLACE FUNCTION pgquorum.store_list(prefix text DEFAULT '', linearizable boolean DEFAULT false)
     RETURNS TABLE (key text, value text, version bigint, ttl_ms bigint)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT key, value, version, ttl_ms FROM store_list(%L, %L)', $1, $2))
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT key, value, version, ttl_ms FROM store_list(%L, %L)', pgquorum.bounded($1), $2))
         AS t (key text, value text, version bigint, ttl_ms bigint)
 $$;
 COMMENT ON FUNCTION pgquorum.store_list IS 'list the keys that begin with prefix: version, key and value';
