@@ -11,8 +11,6 @@ import (
 	"os/signal"
 	"syscall"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/internal/bounded"
 	"github.com/pgquorum/pgquorum/internal/proc"
@@ -24,12 +22,11 @@ import (
 // has converted it. So they are copied to the volume beforehand, with their libraries and extensions. That copy is the
 // kit.
 
-// kitCommand saves the image's Postgres binaries to the volume for newer images (PROTOCOL 20.1). It runs at the lowest
-// priority.
+// kitCommand saves the image's Postgres binaries to the volume for newer images (PROTOCOL 20.1). It keeps the usual
+// priority: no stop waits for it, and on a busy machine a lower one would stretch its second of work to minutes.
 func kitCommand(ctx context.Context, in invocation) int {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
-	_ = unix.Setpriority(unix.PRIO_PGRP, 0, 19)
 	saved, err := saveKit(ctx, in)
 	switch {
 	case err != nil:

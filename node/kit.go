@@ -23,7 +23,7 @@ import (
 const (
 	kitPollInterval = 250 * time.Millisecond
 	kitPatience     = 30 * time.Second // for a serving primary
-	kitGrace        = 30 * time.Second // at the node's exit, when Postgres has stopped and no peer waits for it
+	kitRecheck      = 10 * time.Second // after a start, until a kit is compared with the image
 	kitFirstRetry   = 10 * time.Second
 	kitLastRetry    = time.Hour
 )
@@ -35,7 +35,7 @@ type kitSaver struct {
 	serving func() bool // the cluster's primary
 	save    func(context.Context) error
 	log     *slog.Logger
-	grace   time.Duration // for how long it goes on at the node's exit
+	delay   time.Duration // before the first attempt
 
 	ran time.Duration // for how long Postgres was seen running
 }
@@ -46,59 +46,41 @@ func (n *node) kitComponents() []component {
 	}
 	serving := func() bool { return apiNode{n}.View().ServingPrimary() != 0 }
 	k := &kitSaver{running: n.pg.Running, serving: serving, save: n.runKitCommand, log: n.log}
-	// The copy of an earlier image runs the data too, so a restart need not wait for a comparison with it.
-	if _, data := n.server.pg.Majors(); !fsinfo.HasEntry(filepath.Join(n.opt.Postgres.StateDir, kit.Dir, strconv.Itoa(data))) {
-		k.grace = kitGrace
+	// The copy of an earlier image runs the data too, so the clients that return after a restart go first.
+	if _, data := n.server.pg.Majors(); fsinfo.HasEntry(filepath.Join(n.opt.Postgres.StateDir, kit.Dir, strconv.Itoa(data))) {
+		k.delay = kitRecheck
 	}
 	return []component{{"kit", infallible(k.run)}}
 }
 
-// run returns when the kit is saved, or shortly after ctx ends. The node may be stopping for the very image that needs
-// the kit, so one that has run Postgres still tries to finish it.
+// run returns when the kit is saved, or when ctx ends. Clients wait during a restart, so no stop waits for the copy.
 func (k *kitSaver) run(ctx context.Context) {
-	lasting, cancel := withGrace(ctx, k.grace)
-	defer cancel()
-	for retry := kitFirstRetry; ; retry = min(2*retry, kitLastRetry) {
-		k.awaitTurn(ctx)
-		if k.ran == 0 {
-			return
-		}
-		err := k.save(lasting)
-		if err == nil {
+	poll.Sleep(ctx, k.delay)
+	for retry := kitFirstRetry; k.awaitTurn(ctx); retry = min(2*retry, kitLastRetry) {
+		err := k.save(ctx)
+		if err == nil || ctx.Err() != nil {
 			return
 		}
 		k.log.Info("could not save the postgres binaries for a major upgrade", "err", err)
-		if ctx.Err() != nil {
-			return
-		}
 		poll.Sleep(ctx, retry)
 	}
 }
 
-// awaitTurn waits until Postgres runs here and no failover needs the disk, or until ctx ends.
-func (k *kitSaver) awaitTurn(ctx context.Context) {
-	for ctx.Err() == nil {
-		if k.running() {
-			k.ran += kitPollInterval
-			if k.serving() || k.ran > kitPatience {
-				return
-			}
+// awaitTurn waits until Postgres runs here and no failover needs the disk. It returns false if ctx ends first.
+func (k *kitSaver) awaitTurn(ctx context.Context) bool {
+	for ; ctx.Err() == nil; poll.Sleep(ctx, kitPollInterval) {
+		if !k.running() {
+			continue
 		}
-		poll.Sleep(ctx, kitPollInterval)
+		k.ran += kitPollInterval
+		if k.serving() || k.ran > kitPatience {
+			return true
+		}
 	}
+	return false
 }
 
-// withGrace returns a context that ends some time after its parent.
-func withGrace(parent context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancel(context.WithoutCancel(parent))
-	stop := context.AfterFunc(parent, func() { time.AfterFunc(grace, cancel) })
-	return ctx, func() {
-		stop()
-		cancel()
-	}
-}
-
-// runKitCommand runs "pgquorum kit", which has the lowest priority.
+// runKitCommand runs "pgquorum kit", and kills it when ctx ends.
 func (n *node) runKitCommand(ctx context.Context) error {
 	program, err := os.Executable()
 	if err != nil {

@@ -11,24 +11,24 @@ import (
 	"time"
 )
 
-// TestKitSaver: the binaries are saved as early as possible, but not during a failover (PROTOCOL 20.1).
+// TestKitSaver: the binaries are saved as early as possible, but not during a failover, and never delay an exit (PROTOCOL 20.1).
 func TestKitSaver(t *testing.T) {
 	const second, never = time.Second, 1000 * time.Hour
 	for name, c := range map[string]struct {
 		runs, serves, exits time.Duration // since the start of the node
-		takes               time.Duration
+		delay, takes        time.Duration
 		failures            int
 		saved               []time.Duration
 		returns             time.Duration
 	}{
-		"a primary serves":        {runs: second, serves: 3 * second, exits: never, takes: second, saved: []time.Duration{4 * second}, returns: 4 * second},
-		"no primary serves":       {serves: never, exits: never, saved: []time.Duration{kitPatience}, returns: kitPatience},
-		"a fence kills the copy":  {exits: never, failures: 2, saved: []time.Duration{3 * kitFirstRetry}, returns: 3 * kitFirstRetry},
-		"exit during the copy":    {exits: second, takes: 3 * second, saved: []time.Duration{3 * second}, returns: 3 * second},
-		"exit before the copy":    {serves: never, exits: second, takes: second, saved: []time.Duration{2 * second}, returns: 2 * second},
-		"exit before the retry":   {exits: second, failures: 1, saved: []time.Duration{second}, returns: second},
-		"exit during a hung copy": {exits: second, takes: never, returns: second + kitGrace},
-		"exit during a clone":     {runs: never, exits: second, returns: second},
+		"a primary serves":       {runs: second, serves: 3 * second, exits: never, takes: second, saved: []time.Duration{4 * second}, returns: 4 * second},
+		"no primary serves":      {serves: never, exits: never, saved: []time.Duration{kitPatience}, returns: kitPatience},
+		"a fence kills the copy": {exits: never, failures: 2, saved: []time.Duration{3 * kitFirstRetry}, returns: 3 * kitFirstRetry},
+		"exit during the copy":   {exits: second, takes: 3 * second, returns: second},
+		"exit before the copy":   {serves: never, exits: second, takes: second, returns: second},
+		"exit before the retry":  {exits: second, failures: 1, returns: second},
+		"exit during a clone":    {runs: never, exits: second, returns: second},
+		"a restart with a kit":   {delay: kitRecheck, exits: never, saved: []time.Duration{kitRecheck}, returns: kitRecheck},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
@@ -37,7 +37,7 @@ func TestKitSaver(t *testing.T) {
 				running: func() bool { return time.Since(began) >= c.runs },
 				serving: func() bool { return time.Since(began) >= c.serves },
 				log:     slog.New(slog.DiscardHandler),
-				grace:   kitGrace,
+				delay:   c.delay,
 			}
 			k.save = func(ctx context.Context) error {
 				if c.failures > 0 {

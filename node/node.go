@@ -137,7 +137,6 @@ type node struct {
 
 	backups        atomic.Pointer[archive.Supervisor] // nil: there are none
 	finishBackups  func()                             // waits until the last WAL is archived
-	finishKit      func()                             // waits briefly until the binaries are saved
 	backupAdvanced chan struct{}                      // from the agent to the supervisor
 
 	operator  *operator.Service
@@ -308,7 +307,6 @@ func (n *node) run(ctx context.Context) (int, error) {
 	_ = n.raft.Close()
 	if err == nil && code != agent.ExitOutdatedState {
 		n.finishBackups() // archive the last WAL; peers no longer wait for us
-		n.finishKit()
 	}
 	if errors.Is(err, errRecover) { // lets `pgquorum recover` exit before the container does
 		waitForExecs(procfs.List)
@@ -416,7 +414,8 @@ func (n *node) runAgent(ctx context.Context) (int, error) {
 	n.tr.Load().RefreshHello()
 	n.startComponents(ctx, n.watchers())
 	n.finishBackups = n.startComponents(ctx, n.backupComponents())
-	n.finishKit = n.startComponents(ctx, n.kitComponents())
+	stopKit := n.startComponents(ctx, n.kitComponents())
+	defer stopKit() // a departure deletes its files next
 	select {
 	case code := <-done:
 		return code, nil

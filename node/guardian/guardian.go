@@ -21,7 +21,7 @@ const (
 	startLimit = time.Minute
 	// stopHeadStart is how long the node has for the stop, before Postgres is told directly.
 	stopHeadStart = time.Second
-	// tidyLimit is how long the node may go on after a stop, to save the last WAL and the binaries.
+	// tidyLimit is how long the node may go on after a stop, to save the last WAL.
 	tidyLimit = 90 * time.Second
 
 	firstRetry, lastRetry = time.Second, 5 * time.Minute

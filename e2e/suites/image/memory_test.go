@@ -42,7 +42,7 @@ func idleStack(t *testing.T) *stack.Stack {
 	t.Helper()
 	tc := harness.StartCluster(t, harness.Options{BusyWriters: true, Env: harness.NodeGatewayEnv()})
 	tc.Ledger.Stop()
-	for _, node := range tc.Nodes() { // a process saves the binaries at the lowest priority, which takes long on a busy machine
+	for _, node := range tc.Nodes() { // a process saves the binaries first
 		tc.WaitOutput(node, "ls -d /var/lib/postgresql/pgquorum/kit/$PG_MAJOR", "kit", 0)
 	}
 	return tc.Stack

@@ -66,7 +66,7 @@ const mountPoint = "/var/lib/postgresql"
 // the first, which may write gigabytes.
 func fillDisk(tc *harness.Cluster, node string, mb int) {
 	tc.T.Helper()
-	// A node saves its Postgres binaries at the lowest priority, so on a busy machine it would take the space afterwards.
+	// A node saves its Postgres binaries in the background, so on a busy machine it would take the space afterwards.
 	// The command fails if they do not fit, and then the node does not save them either.
 	_, err := tc.Exec(tc.Ctx, node, `pgquorum kit; while pgrep -f 'pgquorum kit$'; do sleep 0.1; done`)
 	tc.Must(err)

@@ -125,6 +125,23 @@ func TestScript(t *testing.T) {
 	}
 }
 
+// TestOneLdd: an ldd that takes several files runs once.
+func TestOneLdd(t *testing.T) {
+	i, _ := image(t)
+	run, calls := i.Run, 0
+	i.Run = func(ctx context.Context, name string, args ...string) (string, error) {
+		out, err := run(ctx, name, args...)
+		if name != "ldd" {
+			return out, err
+		}
+		calls++
+		return strings.Join(args, ":\n"+out) + ":\n" + out, err
+	}
+	if !save(t, t.TempDir(), i) || calls != 1 {
+		t.Errorf("ldd has run %d times", calls)
+	}
+}
+
 // alpineImage makes the files of a Postgres in the layout of the official Alpine image. Its ldd answers as that of musl
 // does: about the first argument only, and with a failure for a module.
 func alpineImage(t *testing.T) (i Image, root string) {

@@ -179,33 +179,44 @@ var (
 )
 
 // libraries asks ldd for the shared libraries that Postgres' programs and modules depend on, and adds the data of ICU.
-// It asks about one file at a time, because the ldd of musl ignores all but the first.
 func (i Image) libraries(ctx context.Context, files []file) ([]string, error) {
-	var found []string
-	var lastErr error
-	ownDir := LibDir(i.Bin)
+	var objects, found []string
 	for _, f := range files {
-		isObject := filepath.Dir(f.path) == i.Bin || strings.HasSuffix(f.path, ".so")
-		if !isObject {
-			continue
+		if filepath.Dir(f.path) == i.Bin || strings.HasSuffix(f.path, ".so") {
+			objects = append(objects, f.path)
 		}
-		// The exit code says nothing: ldd fails for a static program, and with musl for every module that uses the server's symbols.
-		out, err := i.Run(ctx, "ldd", f.path)
-		if ctx.Err() != nil {
-			return nil, ctx.Err()
-		}
-		lastErr = err
-		for _, m := range lddLine().FindAllStringSubmatch(out, -1) {
-			if !systemLibrary().MatchString(filepath.Base(m[1])) && filepath.Dir(m[1]) != ownDir {
-				found = append(append(found, m[1]), icuDataOf(m[1])...)
-			}
+	}
+	out, err := i.ldd(ctx, objects)
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	ownDir := LibDir(i.Bin)
+	for _, m := range lddLine().FindAllStringSubmatch(out, -1) {
+		if !systemLibrary().MatchString(filepath.Base(m[1])) && filepath.Dir(m[1]) != ownDir && !slices.Contains(found, m[1]) {
+			found = append(append(found, m[1]), icuDataOf(m[1])...)
 		}
 	}
 	if len(found) == 0 {
-		return nil, errors.Join(lastErr, errors.New("ldd names no libraries"))
+		return nil, errors.Join(err, errors.New("ldd names no libraries"))
 	}
 	slices.Sort(found)
 	return slices.Compact(found), nil
+}
+
+// ldd returns what that program prints for all the files, and its last error. The error says little: ldd fails for a static
+// program, and with musl for every module that uses the server's symbols.
+func (i Image) ldd(ctx context.Context, paths []string) (string, error) {
+	together, err := i.Run(ctx, "ldd", paths...)
+	out := []string{together}
+	for _, path := range paths {
+		// The ldd of glibc prints a heading for each file. That of musl ignores all but the first.
+		if ctx.Err() == nil && !strings.Contains(together, path+":\n") {
+			var alone string
+			alone, err = i.Run(ctx, "ldd", path)
+			out = append(out, alone)
+		}
+	}
+	return strings.Join(out, ""), err
 }
 
 func (i Image) copy(ctx context.Context, root *os.Root, files []file, libraries []string) error {
