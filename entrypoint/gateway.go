@@ -45,6 +45,9 @@ import (
 // gatewayPorts are the consecutive ports on which a gateway listens.
 var gatewayPorts = []gateway.PortKind{gateway.ToPrimary, gateway.ToStandby, gateway.Passthrough}
 
+// gatewayDir is where a standalone gateway keeps the files that help its next start, if it can write there.
+const gatewayDir = "/var/lib/postgresql"
+
 // errNoGateway marks a problem with the container rather than with the configuration.
 var errNoGateway = errors.New("the container cannot be a gateway")
 
@@ -147,7 +150,11 @@ func runGateway(ctx context.Context, cfg config.Config, env []string, reread sec
 	if err != nil {
 		return fmt.Errorf("listen for clients: %w", err)
 	}
-	keys, err := secrets.New(gatewayproc.CertificateName, cfg, reread, log)
+	socket, err := gatewaySocket()
+	if err != nil {
+		return err
+	}
+	keys, err := secrets.New(gatewayproc.CertificateName, cfg, reread, gatewayDir, log)
 	if err != nil {
 		return err
 	}
@@ -167,12 +174,8 @@ func runGateway(ctx context.Context, cfg config.Config, env []string, reread sec
 		opt.Advice = nodes.StartAdvice
 	}
 	g, err := newGateway(gatewayproc.ChildConfig{Nodes: gatewayproc.Nodes(cfg.Members), Identity: identity, Wait: cfg.GatewayWait,
-		Spares: cfg.GatewaySpares, Outcomes: cfg.GatewayOutcomes, DecodableMarkers: cfg.GatewayMarkers, AddressFile: "/var/lib/postgresql/" + gatewayproc.AddressFile,
+		Spares: cfg.GatewaySpares, Outcomes: cfg.GatewayOutcomes, DecodableMarkers: cfg.GatewayMarkers, AddressFile: gatewayDir + "/" + gatewayproc.AddressFile,
 		TLSOnly: cfg.GatewayTLS == config.TLSRequire, HBA: cfg.GatewayHBA, MaxLag: time.Duration(cfg.GatewayMaxLag)}, opt, log)
-	if err != nil {
-		return err
-	}
-	socket, err := gatewaySocket()
 	if err != nil {
 		return err
 	}

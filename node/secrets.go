@@ -34,7 +34,7 @@ const rotationInterval = 500 * time.Millisecond
 func (s nodeSecrets) open() (err error) {
 	n := s.n
 	if n.secrets == nil {
-		n.secrets, err = secrets.New(n.opt.Agent.Name, n.opt.Config, n.opt.Reread, n.log)
+		n.secrets, err = secrets.New(n.opt.Agent.Name, n.opt.Config, n.opt.Reread, n.opt.Postgres.StateDir, n.log)
 	}
 	return err
 }

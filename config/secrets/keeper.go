@@ -52,17 +52,19 @@ func (s *Set) ring(variable string) *Ring {
 
 // Keeper holds the secrets of a process. It is safe for concurrent use.
 type Keeper struct {
-	name   cluster.NodeName
-	source Source // reads the files of the _FILE variables, and parses the configuration again
-	log    *slog.Logger
+	name      cluster.NodeName
+	source    Source // reads the files of the _FILE variables, and parses the configuration again
+	log       *slog.Logger
+	stretched stretchedKeys
 
 	changing sync.Mutex // serializes the changes; readers take no lock
 	current  atomic.Pointer[Set]
 }
 
-// New derives the certificates of name. source may be nil.
-func New(name cluster.NodeName, cfg config.Config, source Source, log *slog.Logger) (*Keeper, error) {
-	k := &Keeper{name: name, source: source, log: log}
+// New derives the certificates of name. source may be nil. dir, if not empty, is where it may keep what speeds up the
+// next start.
+func New(name cluster.NodeName, cfg config.Config, source Source, dir string, log *slog.Logger) (*Keeper, error) {
+	k := &Keeper{name: name, source: source, log: log, stretched: stretchedKeys(dir)}
 	k.current.Store(&Set{Config: &config.Config{}, Replaced: make(chan struct{})})
 	return k, k.adopt(&cfg)
 }
@@ -115,25 +117,25 @@ func differences(old, cfg *config.Config) (changed []string, err error) {
 func (k *Keeper) adopt(cfg *config.Config) (err error) {
 	// A secret has two spellings: clean, without quotes and white space, and verbatim, as version 0.1.0 reads it. The
 	// key has both, so that links with that version work. verbatim is empty if they are equal.
-	stretch := func(clean, verbatim config.Secret) certs.Key {
+	stretch := func(file string, clean, verbatim config.Secret) certs.Key {
 		if cfg.InPlace { // its secret is random, and no certificate leaves the process
 			return certs.Key{Clean: []byte(clean.Reveal())}
 		}
-		key, failed := certs.StretchKey(clean.Reveal(), verbatim.Reveal())
+		key, failed := k.stretched.stretch(file, clean, verbatim)
 		err = errors.Join(err, failed)
 		return key
 	}
 	s := *k.Current()
 	if cfg.Secret != s.Config.Secret { // rotated keeps the replaced key as a former one
-		s.Members = s.Members.rotated(stretch(cfg.Secret, cfg.Verbatim.Secret))
+		s.Members = s.Members.rotated(stretch("secret", cfg.Secret, cfg.Verbatim.Secret))
 	}
 	if cfg.SecretAlso.Empty() {
 		s.Members.also = nil
 	} else if cfg.SecretAlso != s.Config.SecretAlso {
-		s.Members.also = []certs.Key{stretch(cfg.SecretAlso, cfg.Verbatim.SecretAlso)}
+		s.Members.also = []certs.Key{stretch("secret-also", cfg.SecretAlso, cfg.Verbatim.SecretAlso)}
 	}
 	if cfg.GatewayKey != s.Config.GatewayKey {
-		s.Gateways = s.Gateways.rotated(stretch(cfg.GatewayKey, cfg.Verbatim.GatewayKey))
+		s.Gateways = s.Gateways.rotated(stretch("gateway-key", cfg.GatewayKey, cfg.Verbatim.GatewayKey))
 	}
 	s.Config = cfg
 	if err != nil {

@@ -44,7 +44,7 @@ func start(t *testing.T) (*Keeper, func(name, value string) string) {
 	}
 	cfg, err := parse()
 	must(t, err)
-	k, err := New("a", cfg, files.Source(cfg, parse), slog.New(slog.DiscardHandler))
+	k, err := New("a", cfg, files.Source(cfg, parse), "", slog.New(slog.DiscardHandler))
 	must(t, err)
 	return k, write
 }

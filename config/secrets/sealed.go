@@ -29,7 +29,12 @@ type announcement struct {
 
 func sealer(secret certs.Key) (cipher.AEAD, error) {
 	// Clean is derived from the secret without quotes and white space.
-	key, err := hkdf.Key(sha256.New, secret.Clean, nil, "pgquorum/accept-secret", 32)
+	return newAEAD(secret.Clean, "pgquorum/accept-secret")
+}
+
+// newAEAD returns a cipher whose key follows from a secret, and is for one purpose only.
+func newAEAD(secret []byte, purpose string) (cipher.AEAD, error) {
+	key, err := hkdf.Key(sha256.New, secret, nil, purpose, 32)
 	if err != nil {
 		return nil, err
 	}
