@@ -73,15 +73,18 @@ type Archiver struct {
 	problems     problems
 }
 
-// Serve archives WAL and takes base backups until ctx ends.
-func (a *Archiver) Serve(ctx context.Context) {
-	_ = os.RemoveAll(a.TrialDir) // a killed process may have left a restore test
+// Serve archives WAL and takes base backups until ctx ends. The end of a base backup or a restore test may take long, as
+// to delete its files, so that only tidied waits for it. A process may exit without: it may be killed at any time too.
+func (a *Archiver) Serve(ctx context.Context) (tidied func()) {
 	a.inspectVolume()
 	a.updateStatus(func(out *cluster.Archive, _ *problems) { out.Key = cmp.Or(currentKey(a.Bucket), noKey) })
-	var all sync.WaitGroup
-	all.Go(func() { a.runShipper(ctx) })     // probes, and uploads WAL
-	all.Go(func() { a.runScheduler(ctx) })   // audits, and assigns base backups
-	all.Go(func() { a.runBaseBackups(ctx) }) // takes those that are assigned to this node
+	var all, bases sync.WaitGroup
+	bases.Go(func() {
+		_ = os.RemoveAll(a.TrialDir) // an earlier process may have left a restore test
+		a.runBaseBackups(ctx)        // takes those that are assigned to this node
+	})
+	all.Go(func() { a.runShipper(ctx) })   // probes, and uploads WAL
+	all.Go(func() { a.runScheduler(ctx) }) // audits, and assigns base backups
 	all.Go(func() { (&accessCheck{a: a}).run(ctx) })
 	all.Go(func() { // the lag grows and the evidence ages also while the other loops are blocked on the bucket
 		for ; ctx.Err() == nil; wait(ctx, nil, pollInterval) {
@@ -103,6 +106,7 @@ func (a *Archiver) Serve(ctx context.Context) {
 		}
 	})
 	all.Wait()
+	return bases.Wait
 }
 
 // openRepository opens the cluster's repository, creating it if necessary.

@@ -99,7 +99,7 @@ func (l *auditLab) start(i int, keys string) {
 	}
 	ctx, cancel := context.WithCancel(l.t.Context())
 	var running sync.WaitGroup
-	running.Go(func() { a.Serve(ctx) })
+	running.Go(func() { a.Serve(ctx)() })
 	l.nodes[i] = servedNode{a, func() { cancel(); running.Wait() }}
 	l.t.Cleanup(l.nodes[i].kill)
 }

@@ -114,7 +114,7 @@ func startIdleCluster(t *testing.T, s *pgtest.Server, address string) *idleClust
 			Keep: time.Hour, Cluster: "lab", Node: name, DataDir: s.Data, TrialDir: s.Data + "." + name, Program: self,
 			Bucket: b, Log: slog.New(slog.NewTextHandler(t.Output(), nil)), Run: postgresRunner(s.Lab), Tell: func(cluster.Archive) {},
 		}
-		all.Go(func() { a.Serve(ctx) })
+		all.Go(func() { a.Serve(ctx)() })
 		c.nodes = append(c.nodes, servedNode{Archiver: a})
 	}
 	return c

@@ -25,7 +25,7 @@ func serve(t *testing.T, a *Archiver, state ClusterState) servedNode {
 	ctx, cancel := context.WithCancel(t.Context())
 	var all sync.WaitGroup
 	a.SetState(state)
-	all.Go(func() { a.Serve(ctx) })
+	all.Go(func() { a.Serve(ctx)() })
 	n := servedNode{a, func() { cancel(); all.Wait() }}
 	all.Go(func() {
 		for ; ctx.Err() == nil; wait(ctx, nil, pollInterval) {

@@ -78,7 +78,7 @@ func startArchiver(t *testing.T, s *pgtest.Server, b bucket.Bucket, timeline clu
 		change(a)
 	}
 	var done sync.WaitGroup
-	done.Go(func() { a.Serve(ctx) })
+	done.Go(func() { a.Serve(ctx)() })
 	a.stop = func() { cancel(); done.Wait() }
 	t.Cleanup(a.stop)
 	return a
