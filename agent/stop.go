@@ -143,6 +143,8 @@ func (m *Machine) stopStep() (exclusive bool) {
 	}
 	m.stop.pair.isOver = true
 	switch {
+	case m.tasks.inForeground(TaskClone) && !m.postgresMayRun() && !m.primaryStillStops(): // it may take hours, and begins again
+		m.exit(0)
 	case m.tasks.foreground != nil && !late: // that task may end first
 	case m.postgresMayRun():
 		m.endPostgres(late)

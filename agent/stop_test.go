@@ -173,3 +173,22 @@ func TestForcedStopKillsOrphans(t *testing.T) {
 		t.Errorf("exited: %t, task %+v", l.m.stop.exited, l.m.tasks.foreground)
 	}
 }
+
+// TestStopDuringClone: a stop does not wait for a clone, which may take hours.
+func TestStopDuringClone(t *testing.T) {
+	st := healthyState()
+	st.D.Set = []cluster.Incarnation{1, 3}
+	l := newHarness(t, 2, st, nil)
+	l.receive(1, cluster.Envelope{Status: &cluster.Status{
+		Role: cluster.RoleServing, Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000000}, Port: 5432, Serving: true, Checkpoint: true,
+	}})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskEmpty})
+	if l.latestTask(TaskClone) == nil {
+		t.Fatalf("no clone: rule %s: %s", l.m.decision.rule, l.m.decision.Why)
+	}
+	l.step(StopRequested{})
+	l.now += standbyWait
+	if !slices.Contains(l.step(Tick{}), Action(Exit{})) {
+		t.Error("the node waits for its clone")
+	}
+}
