@@ -30,7 +30,7 @@ type (
 	ProposeConf struct{ Change cluster.MemberChange }
 	// Transfer transfers the raft leadership.
 	Transfer struct{ To cluster.Incarnation }
-	// ForgetLeader tells raft that its leader is dead. Campaign: this node also stands for raft's election at once.
+	// ForgetLeader tells raft that its leader is dead, or that it has none. Campaign: this node also stands for raft's election at once.
 	ForgetLeader struct{ Campaign bool }
 	// SavePromise makes a promise durable. PromiseSaved follows, or the end of PID 1 if it fails (PROTOCOL 4.9).
 	SavePromise struct{ Epoch cluster.Epoch }

@@ -91,6 +91,7 @@
 //	pause.go               pause and resume                             pauseJob
 //	recover.go             one survivor founds a new cluster            recoverJob
 //	xactstatus.go          was a transaction committed?
+//	firstleader.go         raft's first election after a start          firstCampaign
 //	membership.go          registers, joins, adds and removes members   membershipJob
 //	handover*.go           planned change of primary: kinds, losses     handover
 //	handover_port.go       a primary to which nobody can connect        portJob

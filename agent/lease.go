@@ -26,6 +26,7 @@ type voterState struct {
 	// joined is set once this boot has been registered. Until then, grants holds a guess at what the last boot may have
 	// granted, which grows with the leases that raft's log shows.
 	joined     bool
+	joinedAt   time.Duration
 	hasGranted bool // since PID 1 started
 }
 
@@ -100,7 +101,7 @@ func (m *Machine) renewalDue() bool {
 }
 
 // renewInterval is a fifth of the lease. It is much less until there is a lease, because voters refuse until they have
-// applied the Elect.
+// applied the Elect, or the registration of their own boot.
 func (m *Machine) renewInterval() time.Duration {
 	every := cluster.RenewEvery(m.st.Lease())
 	ends := m.lease.Ends(m.st.Voters())
@@ -109,7 +110,7 @@ func (m *Machine) renewInterval() time.Duration {
 		// If the lease has just been made longer, the one that is held is still short. It gets a renewal in time.
 		thirdOfRest := (ends - m.lease.renewedAt) / 3
 		return min(every, max(thirdOfRest, minRenewInterval))
-	case m.now < m.epochAt+eagerRenewWindow:
+	case m.now < max(m.epochAt, m.voter.joinedAt)+eagerRenewWindow:
 		return eagerRenewInterval
 	}
 	return every / 4
@@ -207,7 +208,7 @@ func (m *Machine) assumeEarlierGrants(isFirstState bool) {
 	}
 	if !m.voter.joined {
 		m.voter.grants.Raise(m.st.LongestLease())
-		m.voter.joined = m.registered()
+		m.voter.joined, m.voter.joinedAt = m.registered(), m.now
 	}
 }
 

@@ -88,6 +88,7 @@ type Machine struct {
 	pace        paceState
 	timeline    timeline
 	leader      leaderState
+	campaign    firstCampaign
 	status      statusState
 	statusLog   statuslog.Tracker
 	maintenance maintenanceState
@@ -269,6 +270,9 @@ func (m *Machine) advance() {
 	m.maintainLease()
 	if m.attendance.observe(&m.core, m.silenceSince) {
 		m.status.expedite()
+	}
+	if m.campaign.takeTurn(&m.core) {
+		m.emit(ForgetLeader{Campaign: true})
 	}
 	m.membership.registerBoot()
 	m.pause.step()

@@ -58,18 +58,7 @@ func (n *node) startRaft() error {
 			n.loop.Post(agent.RaftChanged{Term: r.Term, Leader: cluster.Incarnation(r.Leader)})
 		},
 	})
-	if err != nil {
-		return err
-	}
-	if o.Agent.InPlace || foundsAlone(n.fsm.State(), o.Agent.Self) { // no other node could win, so raft's election timeout would only be a delay
-		return n.raft.Campaign()
-	}
-	return nil
-}
-
-// foundsAlone reports whether a node is the only member of a cluster that has no data yet.
-func foundsAlone(s *cluster.State, self cluster.Incarnation) bool {
-	return s != nil && s.Phase == cluster.PhaseBlank && len(s.Members) == 1 && s.Founder == self
+	return err
 }
 
 // raftSender sends raft's messages.
