@@ -64,41 +64,38 @@ func (t *Transport) reconcileDialers() {
 func (t *Transport) dialLoop(ctx context.Context, p Peer) {
 	defer t.wg.Done()
 	backoff := t.opts.BackoffMin
-	timer := time.NewTimer(0)
-	defer timer.Stop()
 	var names lookup.Dialer
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-timer.C:
-		}
+	for ctx.Err() == nil {
+		attempt, end := t.retries.Begin(ctx, string(p.Name))
 		began := time.Now()
-		l, err := t.dial(ctx, &names, p)
+		l, err := t.dial(ctx, attempt, &names, p)
 		if err != nil {
-			if ctx.Err() == nil {
+			if attempt.Err() == nil {
 				t.recordDialError(p, err)
 			}
-			timer.Reset(backoff - time.Since(began)) // a silent old address must not make dials rarer
+			poll.Sleep(attempt, backoff-time.Since(began)) // a silent old address must not make dials rarer
+			end()
 			backoff = min(2*backoff, t.opts.BackoffMax)
 			continue
 		}
+		end()
 		for l != nil {
 			l = t.serve(ctx, l)
 		}
 		backoff = t.opts.BackoffMin
-		timer.Reset(backoff)
+		poll.Sleep(ctx, backoff)
 	}
 }
 
-// dial links to a peer at any of its addresses. A failure is never evidence of death (PROTOCOL 9.16).
-func (t *Transport) dial(ctx context.Context, names *lookup.Dialer, p Peer) (l *link, err error) {
+// dial links to a peer at any of its addresses. A failure is never evidence of death (PROTOCOL 9.16). The end of
+// attempt spares a handshake that has begun, whose failure the peer would log.
+func (t *Transport) dial(ctx, attempt context.Context, names *lookup.Dialer, p Peer) (l *link, err error) {
 	configured := net.JoinHostPort(p.Host, strconv.Itoa(p.Port))
 	// The configured address and the one at which the peer was last reached are tried first, and the hints only if
 	// neither leads to it.
 	last, hints := t.opts.OtherAddresses(p.Name)
 	var answer error // says more than the failure of an outdated address
-	err = names.DialAny(ctx, [][]string{{configured, cmp.Or(last, configured)}, hints}, dialTimeout, func(raw net.Conn) (err error) {
+	err = names.DialAny(attempt, [][]string{{configured, cmp.Or(last, configured)}, hints}, dialTimeout, func(raw net.Conn) (err error) {
 		if l, err = t.establish(ctx, raw.(*net.TCPConn), p, true); answeredAs(p.Name, err) {
 			answer = err
 		}

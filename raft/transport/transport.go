@@ -17,6 +17,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/connlimit"
+	"github.com/pgquorum/pgquorum/internal/lookup"
 	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
@@ -40,6 +41,7 @@ type Transport struct {
 	peersDue chan struct{}
 	preAuth  *connlimit.Limit // accepted connections that have not authenticated yet
 	wg       sync.WaitGroup
+	retries  lookup.Retries
 
 	mu        sync.RWMutex
 	links     []*link // in the order in which they came up
@@ -314,6 +316,8 @@ func (t *Transport) serve(ctx context.Context, l *link) *link {
 	peer := l.peerHello()
 	if l.dialled {
 		t.clearDialError(l.peer.Name)
+	} else {
+		t.retries.Hasten(string(peer.Name)) // it is there now
 	}
 	t.opts.Logger.Debug("link up", "peer", string(peer.Name), "dialled", l.dialled,
 		"address", l.raw.RemoteAddr().String())
