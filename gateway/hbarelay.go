@@ -148,7 +148,7 @@ func (h *hbaCheck) serve(ctx context.Context, c *pgsession.Client, needsPassword
 			return
 		}
 	}
-	server, err := c.Authenticate(ctx, streamOf(s.server), g.verifierLookup(ctx))
+	server, err := g.authenticate(ctx, c, streamOf(s.server))
 	if err != nil {
 		h.delayRefusal(ctx, err)
 		h.reject(c, err)

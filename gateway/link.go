@@ -32,6 +32,7 @@ const (
 	handshakeTimeout     = 2 * time.Second // for the TLS handshake
 	minRedialDelay       = 20 * time.Millisecond
 	maxRedialDelay       = 500 * time.Millisecond
+	redialShare          = 10               // a node that restarts is found at most a tenth later than it could be
 	unlinkedWarnDelay    = 10 * time.Second // a node may take this long to start before a missing link is logged
 	clusterReportTimeout = 30 * time.Second // and this long to report its cluster before the others decide without it
 	unlinkedWarnInterval = time.Minute
@@ -46,7 +47,6 @@ var errLoopback = errors.New("its name resolves to a loopback address, which pg_
 // maintainLink keeps a link to a node up, redialling with backoff, until ctx is done.
 func (g *Gateway) maintainLink(ctx context.Context, n Node) {
 	var names lookup.Dialer
-	pause := minRedialDelay
 	since, warned := time.Now(), time.Time{}
 	for away := false; ctx.Err() == nil; {
 		began := time.Now()
@@ -58,7 +58,7 @@ func (g *Gateway) maintainLink(ctx context.Context, n Node) {
 			if ctx.Err() == nil {
 				g.opt.Log.Info("lost the link to a node", "peer", string(n.Name), "reason", err.Error())
 			}
-			pause, since, warned, away = minRedialDelay, time.Now(), time.Time{}, false
+			since, warned, away = time.Now(), time.Time{}, false
 			began = since
 		} else if ctx.Err() == nil {
 			reason := describeDialError(n, err)
@@ -79,8 +79,8 @@ func (g *Gateway) maintainLink(ctx context.Context, n Node) {
 				g.handleNodeEvent(NodeKnown{Node: n.Name, Silent: true})
 			}
 		}
+		pause := min(max(minRedialDelay, time.Since(since)/redialShare), maxRedialDelay)
 		poll.Sleep(ctx, pause-time.Since(began)) // a silent old address must not make dials rarer
-		pause = min(2*pause, maxRedialDelay)
 	}
 }
 

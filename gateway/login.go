@@ -13,6 +13,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -261,15 +262,25 @@ func (g *Gateway) dropCertificate() {
 	g.keyChanges++
 }
 
-// verifierLookup returns a function that fetches a role's SCRAM verifier, or a mock one if the role has none.
-func (g *Gateway) verifierLookup(ctx context.Context) func(string) (pgsession.Verifier, error) {
-	return func(user string) (pgsession.Verifier, error) {
-		a, err := g.lookupLogin(ctx, user[:min(len(user), pgsession.NameMax)]) // Postgres truncates names too
+// authenticate performs a client's first login. The role's SCRAM verifier, or a mock one if it has none, is fetched while
+// the server does its handshake and chooses the method.
+func (g *Gateway) authenticate(ctx context.Context, c *pgsession.Client, server net.Conn) (*pgsession.Server, error) {
+	lookupCtx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	user := c.Parameter("user")
+	lookup := sync.OnceValues(func() (LoginInfo, error) {
+		return g.lookupLogin(lookupCtx, user[:min(len(user), pgsession.NameMax)]) // Postgres truncates names too
+	})
+	if user != "" { // that would ask for a certificate, and the server refuses such a client
+		go func() { _, _ = lookup() }()
+	}
+	return c.Authenticate(ctx, server, func(string) (pgsession.Verifier, error) {
+		a, err := lookup()
 		if err != nil {
 			return pgsession.Verifier{}, err
 		}
 		return g.verifierIn(a, user)
-	}
+	})
 }
 
 func (g *Gateway) verifierIn(a LoginInfo, user string) (pgsession.Verifier, error) {
@@ -310,6 +321,9 @@ func (g *Gateway) lookupLogin(ctx context.Context, user string) (LoginInfo, erro
 		return a, false
 	}
 	for _, c := range links {
+		if ctx.Err() != nil {
+			return LoginInfo{}, ctx.Err()
+		}
 		if err = writeLine(c, LinkRequest{Login: &LoginLookup{Ticket: id, User: user}}); err != nil {
 			continue
 		}

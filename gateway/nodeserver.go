@@ -37,7 +37,7 @@ import (
 
 // These limits keep a holder of the gateway key from exhausting the CPU or memory of PID 1 (PROTOCOL 16.1).
 const (
-	lineCost      = 100 * time.Microsecond // delay after each line, multiplied by the number of links
+	lineCost      = 100 * time.Microsecond // delay for each line, multiplied by the number of links
 	byteCost      = 200 * time.Nanosecond  // additional delay per byte of the line
 	maxStatsBytes = 2 << 10                // bytes of a line with gateway statistics
 	maxStatsPorts = 8                      // ports in those statistics
@@ -319,10 +319,9 @@ func (h *NodeServer) blockedReason(ctx context.Context, l *linkedGateway, from n
 func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGateway, from netip.Addr) error {
 	defer h.spares.record(l, &vouch{Reset: true}) // a gateway's promise to leave its spares idle ends with its link
 	logins := make(chan struct{}, maxLookups)
-	var next time.Time // the earliest time for the next line
+	var budget lineBudget
 	return readLines(&idleTimeoutReader{conn: c}, func(q LinkRequest, size int) {
-		time.Sleep(time.Until(next))
-		defer func() { next = time.Now().Add(h.lineDelay(size)) }()
+		time.Sleep(budget.spend(time.Now(), h.lineDelay(size)))
 		if q.Login != nil { // the lookup queries Postgres, and must not delay probes
 			select {
 			case logins <- struct{}{}:
@@ -352,6 +351,9 @@ func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGate
 			h.recordClaims(l, q.Claims, from)
 			return
 		}
+		if l.lastProbe.Load() != q.Ask {
+			budget.spend(time.Now(), minPollInterval) // the next line waits for that
+		}
 		h.takeProbe(l, q, size, from)
 	})
 }
@@ -373,7 +375,6 @@ func (h *NodeServer) takeProbe(l *linkedGateway, q LinkRequest, size int, from n
 	h.relayCancel(l, q.Cancel)
 	if l.lastProbe.Swap(q.Ask) != q.Ask {
 		notify(l.due)
-		time.Sleep(minPollInterval) // rate limit
 	}
 }
 
@@ -413,7 +414,7 @@ func (h *NodeServer) recordStats(l *linkedGateway, q LinkRequest, from netip.Add
 	h.reportPending()
 }
 
-// lineDelay is the least time from one line of a link to the next, so that the CPU share of all links together is bounded.
+// lineDelay is the least time from one line of a link to the next, on average, so that the CPU share of all links together is bounded.
 func (h *NodeServer) lineDelay(size int) time.Duration {
 	h.mu.Lock()
 	links := max(1, len(h.links))

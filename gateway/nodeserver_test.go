@@ -94,7 +94,7 @@ func TestFlood(t *testing.T) {
 		}()
 		began := time.Now()
 		_ = h.readMessages(t.Context(), near, l, netip.MustParseAddr("10.0.0.1"))
-		if took := time.Since(began); took < many*maxGateways*lineCost {
+		if took := time.Since(began); took < many*maxGateways*lineCost-lineBurst {
 			t.Errorf("%d lines are read in %s", many, took)
 		}
 		if all := h.Gateways(); len(all) != 1 || all[0].Name != "db" {

@@ -93,7 +93,7 @@ func (g *Gateway) serveSession(ctx context.Context, raw *net.TCPConn, d PortKind
 	b, err := cs.loginAtServer(ctx, authTimeout, func(c net.Conn) (*pgsession.Server, error) {
 		_ = raw.SetDeadline(time.Now().Add(authTimeout))
 		defer awaitServer()
-		return cs.client.Authenticate(ctx, c, g.verifierLookup(ctx))
+		return g.authenticate(ctx, cs.client, c)
 	})
 	if err != nil {
 		cs.rejectLogin(ctx, err)
