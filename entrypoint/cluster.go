@@ -232,7 +232,7 @@ func (m *member) options() node.Options {
 			},
 		},
 		Postgres: pgctl.Options{
-			DataDir: m.dataDir, StateDir: m.stateDir, RunDir: m.runDir, BinDir: m.binDir,
+			DataDir: m.dataDir, StateDir: m.stateDir, RunDir: m.runDir, BinDir: m.binDir, Major: m.major,
 			ServerArgs: cfg.Args, Env: m.serverEnv(), OSUser: m.user.Name, Children: children, Log: m.log,
 			Stdout: m.in.stdout, Stderr: m.in.stderr,
 			Node: cfg.Self.Name, Incarnation: m.id.incarnation,

@@ -181,7 +181,7 @@ func execCommand(args []string, in invocation) int {
 func binDir(env []string) (string, error) {
 	var found []string
 	if major := config.Lookup(env, "PG_MAJOR"); major != "" {
-		found = append(found, filepath.Join("/usr/lib/postgresql", major, "bin", "postgres"))
+		found = append(found, filepath.Join(debianBinDir(major), "postgres"))
 	}
 	if path, err := proc.Lookup("postgres", env); err == nil {
 		found = append(found, path)
@@ -194,9 +194,14 @@ func binDir(env []string) (string, error) {
 	return "", fmt.Errorf("%w: there is no postgres on the PATH of this image", errEnvironment)
 }
 
+func debianBinDir(major string) string { return filepath.Join("/usr/lib/postgresql", major, "bin") }
+
 // imageMajor asks the image's postgres for its major version, and returns "" if that does not run. It is for a process
 // that has no proc.Children yet.
 func imageMajor(env []string, binDir string) string {
+	if major := config.Lookup(env, "PG_MAJOR"); major != "" && binDir == debianBinDir(major) { // each run would delay the start
+		return major
+	}
 	children, err := proc.New(proc.Options{NoOrphans: true})
 	if err != nil {
 		return ""

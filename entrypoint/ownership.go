@@ -107,16 +107,36 @@ func (u osUser) chownIn(root *os.Root, name string, all bool) error {
 	if err != nil || !all || !info.IsDir() {
 		return err
 	}
-	entries, err := fs.ReadDir(root.FS(), name)
+	dir, names, err := openListed(root, name)
 	if errors.Is(err, fs.ErrPermission) && ownerUID(info) == u.UID {
 		return nil // the user owned it already, and root without CAP_DAC_READ_SEARCH cannot list it
 	}
-	for _, e := range entries {
-		if err := u.chownIn(root, filepath.Join(name, e.Name()), all); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	for _, entry := range names {
+		if err := u.chownIn(dir, entry, all); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("in %s: %w", name, err)
 		}
 	}
-	return err
+	return nil
+}
+
+// openListed opens a directory as a root of its own, in which an entry costs one system call and not one for each level.
+func openListed(root *os.Root, name string) (dir *os.Root, names []string, err error) {
+	if dir, err = root.OpenRoot(name); err != nil {
+		return nil, nil, err
+	}
+	f, err := dir.Open(".")
+	if err == nil {
+		names, err = f.Readdirnames(-1)
+		_ = f.Close() // it was only read
+	}
+	if err != nil {
+		return nil, nil, errors.Join(err, dir.Close())
+	}
+	return dir, names, nil
 }
 
 // makeDatabaseDirs creates the data and WAL directories and chowns them to the user. It leaves alone what the user

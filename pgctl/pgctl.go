@@ -119,6 +119,7 @@ type Options struct {
 	Superuser  string // default postgres
 	EnsureInit string // default docker-ensure-initdb.sh
 	Entrypoint string // default docker-entrypoint.sh
+	Major      int    // of the postgres in BinDir; default: it is asked
 	KeepOld    int    // how many data directories to retain after clones have replaced them
 	// Lost explains why files at a path are lost with the container; empty: they are on a volume. Default: empty for
 	// every path.
@@ -211,8 +212,11 @@ func New(opt Options) (*Postgres, error) {
 	p.dir = datadir.New(datadir.Options{
 		Path: opt.DataDir, State: opt.StateDir, KeepOld: opt.KeepOld, WALDir: opt.separateWALDir(), Node: string(opt.Node), Spaces: p.tablespaces, Log: opt.Log,
 	})
-	if p.imageMajor, err = p.probeMajor(kit.Programs{Bin: opt.BinDir}); err != nil {
-		return nil, err
+	p.imageMajor = opt.Major
+	if opt.Major == 0 {
+		if p.imageMajor, err = p.probeMajor(kit.Programs{Bin: opt.BinDir}); err != nil {
+			return nil, err
+		}
 	}
 	p.databases.load(p.databasesFile())
 	p.loadBorrowedRole()

@@ -3,12 +3,15 @@
 package sql
 
 import (
+	"bytes"
 	_ "embed" // the script
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 )
 
 // CREATE EXTENSION pgquorum gives a database the functions of this package. The extension is one SQL script, without a
@@ -61,8 +64,27 @@ func Install(bin, share string) error {
 	return err
 }
 
+// hasText reports whether path is a regular file with this content.
+func hasText(path string, text []byte) bool {
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil || !info.Mode().IsRegular() || info.Size() != int64(len(text)) {
+		return false
+	}
+	found := make([]byte, len(text))
+	_, err = io.ReadFull(f, found)
+	return err == nil && bytes.Equal(found, text)
+}
+
 // replaceFile follows no symbolic link: this may run as root, and some images let the postgres user write the directory.
 func replaceFile(path string, text []byte) error {
+	if hasText(path, text) { // at each start but a container's first
+		return nil
+	}
 	err := os.Remove(path)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err

@@ -163,8 +163,15 @@ func TestInstall(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(dir, "plpgsql.control"), nil, 0o644); err != nil {
 			t.Fatal(err)
 		}
+		outdated := filepath.Join(dir, "pgquorum--1.sql")
+		if err := os.WriteFile(outdated, make([]byte, len(script)), 0o644); err != nil {
+			t.Fatal(err)
+		}
 		if err := Install(bin, filepath.Join(root, "usr/share")); err != nil {
 			t.Errorf("%s: %v", name, err)
+		}
+		if text, _ := os.ReadFile(outdated); string(text) != string(script) {
+			t.Errorf("%s: an older file of the same size stays", name)
 		}
 		for _, f := range []string{"pgquorum.control", "pgquorum--1.sql", "pgquorum--1--2.sql", "pgquorum--2.sql", "pgquorum--1--3.sql", "pgquorum--2--3.sql", "pgquorum--3.sql"} {
 			if info, err := os.Stat(filepath.Join(dir, f)); err != nil || info.Mode() != 0o644 {

@@ -41,7 +41,7 @@ type Options struct {
 // Filter is the standard error of one Postgres.
 type Filter struct {
 	opt   Options
-	known classifier
+	known func() *classifier // made at the first line, so that Postgres starts meanwhile
 
 	mu      sync.Mutex
 	partial []byte   // a line without its end
@@ -58,7 +58,9 @@ type entry struct {
 }
 
 // New returns a Filter.
-func New(o Options) *Filter { return &Filter{opt: o, known: newClassifier(o)} }
+func New(o Options) *Filter {
+	return &Filter{opt: o, known: sync.OnceValue(func() *classifier { return new(newClassifier(o)) })}
+}
 
 func (f *Filter) Write(b []byte) (int, error) {
 	f.mu.Lock()
@@ -81,8 +83,8 @@ func (f *Filter) Write(b []byte) (int, error) {
 
 // passes lowers or holds a line, or reports that it is to be written now.
 func (f *Filter) passes(line string) bool {
-	if !f.midLine && !f.known.continues(line) {
-		f.current = f.begin(f.known.causeOf(line))
+	if !f.midLine && !f.known().continues(line) {
+		f.current = f.begin(f.known().causeOf(line))
 	}
 	switch {
 	case f.current == nil:
