@@ -132,7 +132,7 @@ func (n *node) watchers() []component {
 		list = append(list, component{"postgres", infallible(func(ctx context.Context) { s.observe(ctx, observed) })})
 		list = append(list, component{"disk space", infallible(s.watchSpace)}, component{"scratch", infallible(n.sweepScratch)})
 		list = append(list, component{"autovacuum counters", infallible(s.rebuildCounters)})
-		list = append(list, component{"file access", infallible(fileWatcher{s.files, n.pulse.After, n.loop.Post, &n.fresh.files}.run)})
+		list = append(list, component{"file access", infallible(s.watchFiles)})
 		if n.inPlace == nil {
 			list = append(list, component{"tablespaces", infallible(s.watchTablespaces)}, component{"wal archive", infallible(s.maintainWALArchive)})
 			list = append(list, component{"store for standby clusters", infallible(n.demotion.publishStore)})

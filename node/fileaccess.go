@@ -8,10 +8,20 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
-const fileCheckInterval = 10 * time.Second
+const (
+	fileCheckInterval = 10 * time.Second
+	fileCheckDelay    = 2 * time.Second // the first check visits every file twice, which would compete with the start of Postgres
+)
+
+// watchFiles runs a fileWatcher on the node's data.
+func (s *localServer) watchFiles(ctx context.Context) {
+	poll.Sleep(ctx, fileCheckDelay)
+	fileWatcher{s.files, s.n.pulse.After, s.n.loop.Post, &s.n.fresh.files}.run(ctx)
+}
 
 // fileWatcher tells the agent whenever other files lack permissions than before (PROTOCOL 8.13).
 type fileWatcher struct {

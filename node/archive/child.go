@@ -101,7 +101,7 @@ func Serve(ctx context.Context, env []string, logger func(level, format string) 
 		}
 	}()
 	a.Serve(ctx) // the stop waits for the last WAL, and not for the end of a base backup
-	select { // the signal may have overtaken the final state
+	select {     // the signal may have overtaken the final state
 	case <-inputDone:
 	case <-time.After(stateInterval):
 	}
