@@ -39,7 +39,7 @@
 //   - gateway.go executes its actions, and stats.go counts.
 //   - pathcheck.go finds out whether a new client would get through, and loginwatch.go whether the logins of real ones hang.
 //
-// link.go is the gateway's end of the links to the nodes, nodeserver.go the nodes' end, linkprotocol.go their messages.
+// link.go is the gateway's end of the links to the nodes, nodeserver.go with linebudget.go the nodes' end, linkprotocol.go their messages.
 // leases.go stops all forwarding before the primary may take the gateway for gone, and nodeleases.go is the nodes' part.
 // linksilence.go decides when a link is dead, directory.go which addresses to dial, and keys.go which keys the nodes accept.
 package gateway
