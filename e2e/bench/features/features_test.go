@@ -145,6 +145,8 @@ func (r row) takeTurns(t *testing.T, ours, plain *project) (turns []Turn) {
 		}
 		turns = append(turns, turn)
 	}
+	r.ours.last.run(ours)
+	r.plain.last.run(plain)
 	return turns
 }
 
@@ -154,9 +156,9 @@ func (r row) wantsTurn(t *testing.T, done int, spent time.Duration) bool {
 		return done < rounds
 	}
 	if r.target == (Target{}) {
-		return spent < 3*time.Second
+		return spent < 2*time.Second
 	}
-	return done < 3 || spent < 6*time.Second
+	return spent < 5*time.Second || (done < 3 && spent < 20*time.Second)
 }
 
 func (w way) setUp(p *project) {

@@ -48,14 +48,14 @@ type project struct {
 	began   time.Time // of the last measured job
 }
 
-// buildPlainTools adds pgBackRest to the plain server's image, or the binaries that pg_upgrade needs for older data.
+// buildPlainTools builds what the plain way needs for data of this version.
 func buildPlainTools(t *testing.T, major string) {
-	name, lines := "pgq-pgbackrest", "RUN apt-get update -qq -o Acquire::Check-Valid-Until=false && apt-get install -y -qq --no-install-recommends pgbackrest"
+	name := "pgbackrest"
 	if major != "18" {
-		name, lines = "pgq-pg-upgrade", fmt.Sprintf("COPY --from=%s /usr/lib/postgresql /usr/lib/postgresql\n"+
-			"COPY --from=%[1]s /usr/share/postgresql/%[2]s /usr/share/postgresql/%[2]s", harness.OfficialImage(t, major), major)
+		name = "pg-upgrade"
 	}
-	harness.BashIn(t, ".", []string{"FILE=FROM " + harness.OfficialImage(t, "18") + "\n" + lines}, "docker build -q -t "+name+` - <<<"$FILE"`)
+	harness.BashIn(t, ".", nil, fmt.Sprintf("docker build -q -t pgq-%s --build-arg NEW=%s --build-arg OLD=%s - <e2e/bench/features/testdata/%[1]s.Dockerfile",
+		name, harness.OfficialImage(t, "18"), harness.OfficialImage(t, major)))
 }
 
 // startProjects starts two plain servers with the same data.
@@ -212,6 +212,8 @@ func (p *project) leave() {
 		p.Sh(inDB + "pgquorum leave")
 	case threeNodes:
 		p.Sh("docker compose exec -T db1 pgquorum leave")
+	case archived: // a later standby would obey what a restore has set
+		p.sql("ALTER SYSTEM RESET restore_command; ALTER SYSTEM RESET recovery_target_name;")
 	default:
 	}
 	p.describe(single)
@@ -222,6 +224,14 @@ func (p *project) leave() {
 func (p *project) deleteLeftovers() {
 	p.Sh(fmt.Sprintf(`rm -rf pgquorum-db backups saved
 		docker volume ls -qf label=com.docker.compose.project=%s | sed '/^%[1]s_data$/d' | xargs -r docker volume rm`, p.Name))
+}
+
+// awaitArchiving waits out the seconds after a start in which a node with backups makes sure that no other writes there.
+// A stop or a base backup would wait for the rest of them.
+func (p *project) awaitArchiving() {
+	if p.layout == backedUp {
+		p.exec(p.container("db"), "until [[ $(pgquorum status --json) = *archived_lsn* ]]; do sleep 0.3; done")
+	}
 }
 
 // makeFirstNodePrimary undoes what restarts and switchovers have chosen.

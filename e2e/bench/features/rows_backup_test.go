@@ -36,7 +36,7 @@ func backupRows() []row {
 	checkpoint := func(p *project) { p.sql("CHECKPOINT") }
 	return []row{
 		both("A base backup", ofBoth, noSlower,
-			way{before: checkpoint, job: inService("db", ourBackup)}, way{before: checkpoint, job: inService("db", theirBackup)}),
+			way{first: (*project).awaitArchiving, before: checkpoint, job: inService("db", ourBackup)}, way{before: checkpoint, job: inService("db", theirBackup)}),
 		both("1,000 commits during a base backup", ofData, noSlower, way{job: commitsDuring(ourBackup)}, way{job: commitsDuring(theirBackup)}),
 		both("`dump --at`", ofBoth, Target{},
 			way{first: makeRestorable, job: dump("pgquorum dump --at point:point -a -t log")}, way{first: makeRestorable, job: dump(theirDump)}),
@@ -46,6 +46,7 @@ func backupRows() []row {
 			way{before: spoil, job: untilCommit(inDB + "pgquorum restore --at point:point --may-lose-commits"), after: func(p *project) {
 				expectRestored(p)
 				p.Sh(inDB + "pgquorum restore --finish")
+				p.Sh(inDB + ourBackup) // or the first one of the restored data would fall into the other's turn
 			}},
 			way{before: spoil, job: untilCommit("echo --delta " + toPoint + " >backups/order; docker compose restart db"), after: expectRestored}),
 	}
@@ -87,7 +88,14 @@ func restoreOnNewHost(order string) way {
 		},
 		before: shell("docker compose down -v; rm -r backups; cp -a saved backups; " + order),
 		job:    untilCommit(up),
-		after:  expectRestored,
+		after: func(p *project) {
+			expectRestored(p)
+			p.Sh("docker compose kill") // before a base backup of the restored data falls into the other's turn
+		},
+		last: func(p *project) {
+			p.Sh(up)
+			p.awaitReady()
+		},
 	}
 }
 

@@ -32,10 +32,11 @@ var (
 // way is how a project does a job. Only the job is measured. It checks its work itself, or after does.
 type way struct {
 	layout layout
-	first  step // once for all turns
+	first  step // before all turns
 	before step
 	job    job
 	after  step
+	last   step // after all turns
 }
 
 func (w way) on(l layout) way {
@@ -62,9 +63,9 @@ func allRows() []row {
 		three.rows(Target{Times: 1, More: 1}, restart()),
 		three.rows(none, stopsAndStarts()...),
 		statusRows(),
-		[]row{switchoverRow(), cloneRow(), leaveRow()},
+		[]row{switchoverRow(), cloneRow()},
 		threeBesideOne.rows(Target{Times: 1.3}, requests("require", ", with TLS")...),
-		[]row{upgradeRow()},
+		[]row{leaveRow(), upgradeRow()},
 	)
 }
 
@@ -144,14 +145,14 @@ func bulkReads() []habit {
 }
 
 func restart() habit {
-	return habit{"`restart`", ofCatalog, way{job: untilCommit("docker compose restart"), after: expectNewServer}}
+	return habit{"`restart`", ofCatalog, way{before: (*project).awaitArchiving, job: untilCommit("docker compose restart"), after: expectNewServer}}
 }
 
 func stopsAndStarts() []habit {
 	return []habit{
-		{"`down` and `up -d`", ofCatalog, way{job: untilCommit("docker compose down; docker compose up -d"), after: expectNewServer}},
+		{"`down` and `up -d`", ofCatalog, way{before: (*project).awaitArchiving, job: untilCommit("docker compose down; docker compose up -d"), after: expectNewServer}},
 		{"`start`", ofCatalog, way{before: shell("docker compose stop"), job: untilCommit("docker compose start"), after: expectNewServer}},
-		{"`stop`", ofCatalog, way{job: onHost("docker compose stop"), after: func(p *project) {
+		{"`stop`", ofCatalog, way{before: (*project).awaitArchiving, job: onHost("docker compose stop"), after: func(p *project) {
 			p.Sh(`[ -z "$(docker compose ps -q)" ]; docker compose start`)
 			expectNewServer(p)
 		}}},
@@ -162,7 +163,7 @@ func swapRow() row {
 	return row{name: "The swap's pause", beside: "`up -d --force-recreate`", sizes: ofCatalog, target: Target{Times: 1.5},
 		ours: way{layout: single, before: func(p *project) { p.describe(backedUp) }, job: pauseOf(up), after: func(p *project) {
 			expectNewServer(p)
-			p.finishFirstStart()
+			p.become(single) // or its first base backup would fall into the other's turn
 		}},
 		plain: way{layout: single, job: pauseOf(up + " --force-recreate"), after: expectNewServer},
 	}
