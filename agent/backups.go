@@ -243,7 +243,8 @@ type backupStage struct {
 	assigned int64       // the last base backup that the primary has requested of a node
 	finished int64       // the last one that a node has completed or abandoned
 	awaited  cluster.LSN // a base backup needs the WAL before this in the archive; zero: none does
-	archived bool        // that WAL has been sent
+	written  bool        // a poll has shown that this node has that WAL
+	archived bool        // it has been sent
 }
 
 func (j *backupJob) stage() backupStage {
@@ -261,6 +262,13 @@ func (j *backupJob) stage() backupStage {
 			add(p.status.Archive)
 		}
 	}
+	s.written = s.awaited != 0 && j.pg.Position.LSN >= s.awaited
 	s.archived = s.awaited != 0 && sent >= s.awaited
 	return s
+}
+
+// awaitsPoll reports whether the primary's own base backup has ended after the last poll. Its last WAL is archived only once
+// a poll has shown it.
+func (j *backupJob) awaitsPoll() bool {
+	return j.archive.Awaits > j.pg.Position.LSN && j.st != nil && j.host.serves()
 }

@@ -127,6 +127,22 @@ func TestBackupAdvanced(t *testing.T) {
 	}
 }
 
+// TestOwnBackupEndsAfterThePoll: on the only node, the end of a base backup is newer than the last poll of Postgres.
+func TestOwnBackupEndsAfterThePoll(t *testing.T) {
+	p := newPrimary(t)
+	facts := p.m.pg
+	facts.Position.LSN += 100
+	p.step(ArchiveSeen{Archive: cluster.Archive{Awaits: facts.Position.LSN}})
+	before := p.m.backups.stage()
+	if _, interval := p.m.PollInterval(); interval != Beat {
+		t.Errorf("the next poll is in %s", interval)
+	}
+	p.step(Observed{PG: facts})
+	if p.m.backups.stage() == before || p.m.backups.awaitsPoll() {
+		t.Error("the backup process is not woken by the poll")
+	}
+}
+
 func TestBackupProblemsAreAllReported(t *testing.T) {
 	l := newPrimary(t)
 	l.m.opt.Archive = true

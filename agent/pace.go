@@ -299,6 +299,8 @@ func (m *Machine) PollInterval() (bool, time.Duration) {
 	switch {
 	case !m.pg.Running || m.suspended():
 		return false, 0
+	case m.backups.awaitsPoll():
+		return true, Beat
 	case m.unused():
 		return true, unusedPollInterval
 	case m.Idle() || m.starving():

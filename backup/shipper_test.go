@@ -77,6 +77,23 @@ func TestContendedSegment(t *testing.T) {
 	}
 }
 
+func TestWhatHastensArchiving(t *testing.T) {
+	for _, c := range []struct {
+		before, now ClusterState
+		want        bool
+	}{
+		{ClusterState{End: 10}, ClusterState{End: 20}, false},
+		{ClusterState{End: 10}, ClusterState{End: 10, Awaited: 30}, true},
+		{ClusterState{End: 10, Awaited: 30}, ClusterState{End: 20, Awaited: 30}, false},
+		{ClusterState{End: 20, Awaited: 30}, ClusterState{End: 30, Awaited: 30}, true},
+		{ClusterState{End: 30, Awaited: 30}, ClusterState{End: 40, Awaited: 30}, false},
+	} {
+		if got := c.now.hastensArchiving(c.before); got != c.want {
+			t.Errorf("from %s to %s, with %s awaited: %t", c.before.End, c.now.End, c.now.Awaited, got)
+		}
+	}
+}
+
 // TestAwaitedWAL: a base backup does not wait for partialInterval, and costs one more upload (PROTOCOL 19.5).
 func TestAwaitedWAL(t *testing.T) {
 	w := newWALSim(t, 1)

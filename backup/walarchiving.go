@@ -75,10 +75,15 @@ func (a *Archiver) runShipper(ctx context.Context) {
 			a.backOff(ctx, state, progress.backoff)
 		case !more:
 			progress.backoff = 0
-			// Awaited rises when a base backup needs its last WAL in the archive, which ends the pause.
-			a.waitForState(ctx, pollInterval, func(now ClusterState) bool { return now.Awaited > state.Awaited })
+			a.waitForState(ctx, pollInterval, func(now ClusterState) bool { return now.hastensArchiving(state) })
 		}
 	}
+}
+
+// hastensArchiving reports whether a base backup waits for WAL that could not be archived for it in an earlier state. The
+// end of the WAL is known only by polls, so it may reach Awaited after that has risen.
+func (s ClusterState) hastensArchiving(before ClusterState) bool {
+	return s.Awaited > before.Awaited || (before.End < s.Awaited && s.Awaited <= s.End)
 }
 
 // backOff waits after an error. An operator's request or a new shipperKey ends the wait: the cause may be gone.

@@ -43,7 +43,7 @@ func (c Call) followBackup(ctx context.Context, r cluster.Request, timeout time.
 // awaitBackup polls the backup that was just requested.
 func (c Call) awaitBackup(ctx context.Context) (string, error) {
 	node, w, printer := c.client(), backupWait{}, c.progressPrinter()
-	for {
+	for pace := poll.Begin(firstPoll); ; {
 		d, err := node.status(ctx)
 		if err != nil {
 			return "", fmt.Errorf("backup: its outcome is not known (pgquorum backups lists the complete ones): %w", err)
@@ -56,7 +56,7 @@ func (c Call) awaitBackup(ctx context.Context) (string, error) {
 			return text, nil
 		}
 		printer.show(text, time.Now())
-		if !poll.Sleep(ctx, progressPoll) {
+		if !pace.Next(ctx) {
 			return "", ctx.Err()
 		}
 	}

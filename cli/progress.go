@@ -22,6 +22,8 @@ import (
 
 const (
 	progressPoll = 200 * time.Millisecond
+	// firstPoll begins a wait that ends by what the status shows, so that a short job does not seem longer than it is.
+	firstPoll = progressPoll / 10
 	// amountsEvery is how often new amounts get a line of their own, where they cannot replace the last one.
 	amountsEvery = 5 * time.Second
 )

@@ -25,7 +25,7 @@ const reinitGrace = 30 * time.Second
 
 func (c Call) awaitClone(ctx context.Context, before status.Doc, name string) error {
 	node, printer, w := c.client(), c.progressPrinter(), cloneWait{dataCopy: memberNamed(before, name).DataCopy}
-	for poll.Sleep(ctx, progressPoll) {
+	for pace := poll.Begin(firstPoll); pace.Next(ctx); {
 		d, err := node.status(ctx)
 		if ctx.Err() != nil {
 			break

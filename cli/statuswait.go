@@ -35,7 +35,7 @@ func (c Call) awaitStatus(ctx context.Context, a command.Args) int {
 	}
 	printer, limit := c.progressPrinter(), a.Duration(command.Timeout)
 	var steps startSteps
-	for end := time.Now().Add(limit); ; {
+	for end, pace := time.Now().Add(limit), poll.Begin(firstPoll); ; {
 		d, err := c.NodeStatus(ctx) // a starting node has yet to choose the place of its socket
 		why := obstacle(d)
 		switch {
@@ -50,7 +50,7 @@ func (c Call) awaitStatus(ctx context.Context, a command.Args) int {
 		case why == "":
 			return c.printStatus(d, a, exitOK)
 		}
-		if time.Now().Before(end) && poll.Sleep(ctx, progressPoll) {
+		if time.Now().Before(end) && pace.Next(ctx) {
 			printer.show("waiting: "+steps.describe(d, why, time.Now()), time.Now())
 			continue
 		}

@@ -65,7 +65,7 @@ func nodesToVerify(d status.Doc, only string) (names []string) {
 
 func (c Call) awaitScrubs(ctx context.Context, waits []*scrubWait) (code int) {
 	node, printer := c.client(), c.progressPrinter()
-	for pace := poll.Begin(progressPoll / 10); len(waits) > 0; {
+	for pace := poll.Begin(firstPoll); len(waits) > 0; {
 		d, err := node.status(ctx)
 		if err != nil {
 			return c.fail(fmt.Errorf("verify: no result yet; the nodes continue, and pgquorum status shows any damage: %w", cmp.Or(ctx.Err(), err)))
