@@ -27,6 +27,7 @@
 //   - One writer per repository: probe.go, claim.go and volume.go keep a copy of the cluster from writing to it, and
 //     rest.go makes that cheap for an idle one.
 //   - Restore: target.go parses the recovery target, plan.go picks the base backup, search.go finds the target in the WAL,
-//     and clock.go doubts its times. replay.go runs the recovery: restore.go extracts, fetch.go serves restore_command,
-//     replayedwal.go deletes what is replayed, and damage.go detects corrupt WAL. space.go has the disk space that this takes.
+//     and clock.go doubts its times. replay.go runs the recovery: restore.go extracts (readahead.go), fetch.go serves
+//     restore_command, replayedwal.go deletes what is replayed, and damage.go detects corrupt WAL.
+//     space.go has the disk space that this takes.
 package backup

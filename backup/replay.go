@@ -21,13 +21,13 @@ import (
 // have changed during the replayed period, so the server gets all libraries and the highest limits of that period.
 
 // Replay extracts the base backup into d, recovers it to the target, and returns the output of the statements in input.
-// program is the pgquorum binary.
+// program is the pgquorum binary. The result is not synced: see restored.Dir.Query.
 func (p *RestorePlan) Replay(ctx context.Context, d *restored.Dir, program, input string) (out string, err error) {
 	if d.Needs, err = p.Needs(ctx); err != nil {
 		return "", err
 	}
 	count := p.Steps.Begin("downloading the base backup")
-	if err := p.Extract(ctx, d.Path, d.PlaceTablespace, func(bytes int64) { count(bytes, p.Base.Bytes) }); err != nil {
+	if _, err := p.extract(ctx, d.Path, d.PlaceTablespace, func(bytes int64) { count(bytes, p.Base.Bytes) }); err != nil {
 		return "", err
 	}
 	if err := d.Prepare(ctx); err != nil {

@@ -37,36 +37,42 @@ const spoolDir = "pgquorum_restore"
 // notRestored are files that would make the new server a standby of the old one.
 var notRestored = []string{"standby.signal", "recovery.signal", "tablespace_map", "postmaster.pid", "postmaster.opts"}
 
-// Extract extracts the base backup into an empty directory, verifying the checksum of each file.
+// Extract extracts the base backup into an empty directory, verifying the checksum of each file, and syncs it.
 func (p *RestorePlan) Extract(ctx context.Context, dir string, mapTablespace TablespaceMapper, progress func(bytes int64)) error {
-	roots := map[string]string{"": dir} // where each tar archive goes, by its original location
-	var spaces strings.Builder          // the content of tablespace_map
+	roots, err := p.extract(ctx, dir, mapTablespace, progress)
+	for _, root := range roots { // Postgres syncs only what it finds at startup
+		err = errors.Join(err, durable.SyncVolume(root))
+	}
+	return err
+}
+
+// extract returns where each tar archive has gone, by its original location. It syncs nothing.
+func (p *RestorePlan) extract(ctx context.Context, dir string, mapTablespace TablespaceMapper, progress func(bytes int64)) (roots map[string]string, err error) {
+	roots = map[string]string{"": dir}
+	var spaces strings.Builder // the content of tablespace_map
 	for _, a := range p.Base.Archives {
 		if a.Path == "" {
 			continue
 		}
 		oid, err := strconv.ParseUint(strings.TrimSuffix(a.Name, ".tar"), 10, 32)
 		if err != nil {
-			return fmt.Errorf("base backup %s: %s is not a tablespace archive", p.Base.ID, a.Name)
+			return nil, fmt.Errorf("base backup %s: %s is not a tablespace archive", p.Base.ID, a.Name)
 		}
 		at, err := mapTablespace(uint32(oid), a.Path)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		roots[a.Path] = at
 		fmt.Fprintf(&spaces, "%d %s\n", oid, strings.NewReplacer(`\`, `\\`, "\n", "\\\n", "\r", "\\\r").Replace(at))
 	}
-	err := p.extractArchives(ctx, roots, progress)
+	err = p.extractArchives(ctx, roots, progress)
 	if err == nil && spaces.Len() > 0 {
 		err = os.WriteFile(filepath.Join(dir, "tablespace_map"), []byte(spaces.String()), 0o600)
 	}
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, "recovery.signal"), nil, 0o600)
 	}
-	for _, root := range roots { // Postgres syncs only what it finds at startup
-		err = errors.Join(err, durable.SyncVolume(root))
-	}
-	return err
+	return roots, err
 }
 
 // extractArchives writes each archive into the directory that dirs has for its original location.

@@ -66,8 +66,10 @@ func (repo *Repository) walkArchive(ctx context.Context, b BaseBackup, a Archive
 		return err
 	}
 	defer r.Close()
-	defer cancel() // first: closing waits for the reader in the background
-	counted.From = r
+	ahead := newReadAhead(r)
+	defer ahead.Close()
+	defer cancel() // first: closing waits for the readers in the background
+	counted.From = ahead
 	for t := tar.NewReader(counted); ; {
 		h, err := t.Next()
 		if errors.Is(err, io.EOF) {

@@ -116,9 +116,9 @@ func (d *Dir) run(ctx context.Context, args []string, input string) (out string,
 }
 
 // Query runs statements, one per line, in a single-user server. That starts no workers, and ignores the settings of databases
-// and roles.
+// and roles. It syncs nothing, because most of these directories are soon deleted: one that stays needs durable.SyncVolume.
 func (d *Dir) Query(ctx context.Context, database, input string, settings ...string) (string, error) {
-	args := d.ServerArgs(slices.Concat(settings, []string{"search_path=pg_catalog,pg_temp", "exit_on_error=on", "log_min_error_statement=panic"})...)
+	args := d.ServerArgs(slices.Concat(settings, []string{"search_path=pg_catalog,pg_temp", "exit_on_error=on", "log_min_error_statement=panic", "fsync=off"})...)
 	// A database name may begin with a dash, and -r would write to any file.
 	return d.run(ctx, slices.Concat([]string{"--single"}, args, []string{"--", database}), input)
 }
