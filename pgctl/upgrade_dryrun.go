@@ -39,15 +39,12 @@ func (p *Postgres) DryRunUpgrade(ctx context.Context) (note string, err error) {
 	if err != nil {
 		return "", err
 	}
-	if err := p.copyCatalogs(ctx, copied); err != nil {
-		return "", fmt.Errorf("copy the catalogs: %w", err)
+	if err := p.prepareDryRun(ctx, user); err != nil {
+		return "", err
 	}
 	upgradeSteps(ctx).Begin("starting the copy")
 	u, err := p.newUpgrade(copied, upgraded, user)
 	if err != nil {
-		return "", err
-	}
-	if err := u.InitNew(ctx); err != nil {
 		return "", err
 	}
 	if err := u.Recover(ctx); err != nil {
@@ -69,6 +66,21 @@ func (p *Postgres) DryRunUpgrade(ctx context.Context) (note string, err error) {
 		return "", fmt.Errorf("postgres %d does not start with your settings: %w", p.imageMajor, err)
 	}
 	return fmt.Sprintf("pg_upgrade took %.1f s on a copy", took.Seconds()) + locksAdvice(p.config.UserSettings()[conf.MaxLocks], p.dataMajor(), p.imageMajor), nil
+}
+
+// prepareDryRun makes both directories at once: the new one takes only what the copy has in common with its original.
+func (p *Postgres) prepareDryRun(ctx context.Context, user string) error {
+	copied, upgraded := p.dryRunDirs()
+	target, err := p.newUpgrade(p.opt.DataDir, upgraded, user)
+	if err != nil {
+		return err
+	}
+	initialised := make(chan error)
+	go func() { initialised <- target.InitNew(ctx) }()
+	if err = p.copyCatalogs(ctx, copied); err != nil {
+		err = fmt.Errorf("copy the catalogs: %w", err)
+	}
+	return cmp.Or(err, <-initialised)
 }
 
 // CheckUpgradeSettings fails if this image's version rejects a setting of this node, or has no place in its tablespaces. It

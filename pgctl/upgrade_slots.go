@@ -101,7 +101,7 @@ func (u *preparedUpgrade) run(ctx context.Context, t cluster.Timeline) (err erro
 	if err == nil {
 		err = u.Link(ctx, t)
 	}
-	if err != nil || len(u.slots) == 0 {
+	if err != nil {
 		return err
 	}
 	scripts := map[string]string{}
@@ -113,7 +113,7 @@ func (u *preparedUpgrade) run(ctx context.Context, t cluster.Timeline) (err erro
 			return err
 		}
 	}
-	return errors.Join(durable.Remove(filepath.Join(u.New, "postmaster.opts")), durable.SyncVolume(u.New))
+	return errors.Join(durable.Remove(filepath.Join(u.New, "postmaster.opts")), u.Sync())
 }
 
 // runOnNew uses a single-user server, which runs no trigger and no worker.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -69,7 +70,7 @@ func (u *Upgrade) InitNew(ctx context.Context) error {
 }
 
 // Link runs pg_upgrade --link. The directories then share their relation files, so only one of them may ever be used.
-// The new one begins on timeline t.
+// The new one begins on timeline t. It is durable only after Sync.
 func (u *Upgrade) Link(ctx context.Context, t cluster.Timeline) error {
 	return u.withoutAutoConf(func() error { return u.link(ctx, t) })
 }
@@ -102,12 +103,15 @@ func (u *Upgrade) link(ctx context.Context, t cluster.Timeline) error {
 	if err != nil {
 		return err
 	}
-	options := "-c config_file=" + u.ConfigFile()
-	// Only for the restore of the schema: what StartAndStop leaves in pg_control becomes the minimum of every standby.
-	locks := fmt.Sprintf(" -c %s=%d", conf.MaxLocks, pgmajors.SameLocks(c.Limits[conf.MaxLocks], old, u.Major))
+	// Only for the dump and restore of the schema: what StartAndStop leaves in pg_control becomes the minimum of every standby.
+	jobs := jobsFor(c.Limits, runtime.NumCPU())
+	options := func(major int) string {
+		return fmt.Sprintf("-c config_file=%s -c %s=%d", u.ConfigFile(), conf.MaxLocks, jobs*pgmajors.SameLocks(c.Limits[conf.MaxLocks], old, major))
+	}
 	args := []string{
 		"--link", "--username=" + u.User, "--socketdir=" + u.Sockets, "--old-bindir=" + u.OldBin, "--new-bindir=" + u.NewBin,
-		"--old-datadir=" + u.Old, "--new-datadir=" + u.New, "--old-options=" + options, "--new-options=" + options + locks,
+		"--old-datadir=" + u.Old, "--new-datadir=" + u.New, "--old-options=" + options(old), "--new-options=" + options(u.Major),
+		"--jobs=" + strconv.Itoa(jobs),
 	}
 	if pgmajors.UpgradeNoSync.In(u.Major) {
 		args = append(args, "--no-sync")
@@ -134,7 +138,24 @@ func (u *Upgrade) link(ctx context.Context, t cluster.Timeline) error {
 			return err
 		}
 	}
-	return syncVolumes(u.New)
+	return nil
+}
+
+// Sync makes the new directory durable.
+func (u *Upgrade) Sync() error { return syncVolumes(u.New) }
+
+const (
+	maxJobs = 4
+	// maxLockTable keeps the lock table of parallel jobs at some tens of megabytes.
+	maxLockTable = 100_000
+)
+
+// jobsFor is the number of databases that pg_upgrade converts at once. The dump of one may need the whole lock table that the
+// server had, so each job gets as much.
+func jobsFor(limits map[string]int, cpus int) int {
+	const connectionsPerJob = 2
+	connections := limits["max_connections"]
+	return max(1, min(cpus, maxJobs, connections/connectionsPerJob, maxLockTable/max(1, limits[conf.MaxLocks]*connections)))
 }
 
 // StartAndStop starts and stops the new server. Until then pg_control has wal_level=minimal, which standbys refuse.
@@ -161,7 +182,7 @@ func (u *Upgrade) Recover(ctx context.Context) error {
 	return u.withoutAutoConf(func() error {
 		_, err := u.Run(ctx, filepath.Join(u.OldBin, "postgres"), []string{
 			"--single", "-c", "config_file=" + u.ConfigFile(), "-c", "restore_command=false", "-c", "hot_standby=off",
-			"-c", "ignore_invalid_pages=on", "-c", workers,
+			"-c", "ignore_invalid_pages=on", "-c", workers, "-c", "fsync=off", // the copy is deleted
 			"-D", u.Old, "template1",
 		})
 		return err
