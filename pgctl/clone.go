@@ -340,7 +340,7 @@ func (p *Postgres) runBaseBackup(ctx context.Context, env []string, id cluster.S
 	_, err = p.runTool(ctx, toolSpec{
 		name: "pg_basebackup", env: env, args: append(mapping,
 			"--pgdata="+dir, "--dbname=service="+sourceService, "--wal-method=stream", "--checkpoint=fast",
-			"--progress", "--verbose", "--no-password", "--label=pgquorum", "--no-manifest",
+			"--progress", "--verbose", "--no-password", "--label=pgquorum", "--no-manifest", "--no-sync",
 		),
 		stderr: func(line string) { streamed.readLine(line); report(line) },
 	})
@@ -369,6 +369,11 @@ func (p *Postgres) runBaseBackup(ctx context.Context, env []string, id cluster.S
 	}
 	if trimmed {
 		p.opt.Log.Info("the wal of the copy does not fit: its rest will be streamed from the primary")
+	}
+	for _, written := range append([]string{dir}, plan.Tablespaces...) { // pg_basebackup would sync each file on its own
+		if err := durable.SyncVolume(written); err != nil {
+			return err
+		}
 	}
 	return p.finishClone(dir, id)
 }
