@@ -3,10 +3,12 @@
 package pgctl
 
 import (
+	"bytes"
 	"context"
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -161,16 +163,16 @@ func (s Standalone) Release(ctx context.Context) (notes []string, err error) {
 	if err := p.endRecovery(ctx); err != nil {
 		return nil, fmt.Errorf("end recovery: %w", err)
 	}
-	databases, err := s.run(ctx, "", "SELECT "+answerSQL("datname")+" FROM pg_database WHERE datname <> 'template0' AND datconnlimit <> -2\n")
-	if err != nil {
-		return nil, fmt.Errorf("list the databases: %w", err)
-	}
 	// OID 10 is the bootstrap superuser, which has to stay whatever its name. A role can be dropped only after it has
 	// lost its objects and privileges in every database.
 	roles := "SELECT oid::regrole::text FROM pg_roles WHERE oid <> 10 AND rolname IN ('" + conf.LocalRole + "', " + conf.QuoteLiteral(p.opt.ReplUser) + ")"
+	disown := tryEachSQL(roles, "REASSIGN OWNED BY %1$s TO SESSION_USER; DROP OWNED BY %1$s")
+	databases, err := s.databasesToClean(ctx, roles)
+	if err != nil {
+		return nil, fmt.Errorf("list the databases: %w", err)
+	}
 	for _, db := range databases {
-		kept, err := s.run(ctx, db, tryEachSQL("SELECT 'pgquorum'", "DROP EXTENSION IF EXISTS %s")+
-			tryEachSQL(roles, "REASSIGN OWNED BY %1$s TO SESSION_USER; DROP OWNED BY %1$s")+
+		kept, err := s.run(ctx, db, tryEachSQL("SELECT 'pgquorum'", "DROP EXTENSION IF EXISTS %s")+disown+
 			"SELECT "+answerSQL("extname")+" FROM pg_extension WHERE extname = 'pgquorum'\n")
 		switch {
 		case exitedByItself(err):
@@ -186,8 +188,8 @@ func (s Standalone) Release(ctx context.Context) (notes []string, err error) {
 	} else if err != nil {
 		return nil, err
 	}
-	// The roles are disabled first, in case they cannot be dropped.
-	kept, err := s.run(ctx, "", tryEachSQL(roles, "ALTER ROLE %s NOLOGIN NOSUPERUSER NOREPLICATION PASSWORD NULL")+tryEachSQL(roles, "DROP ROLE %s")+
+	// The roles may also own what belongs to no database, such as a database. They are disabled in case they cannot be dropped.
+	kept, err := s.run(ctx, "", disown+tryEachSQL(roles, "ALTER ROLE %s NOLOGIN NOSUPERUSER NOREPLICATION PASSWORD NULL")+tryEachSQL(roles, "DROP ROLE %s")+
 		"SELECT "+answerSQL("name")+" FROM ("+roles+") r (name)\n")
 	if err != nil {
 		return nil, fmt.Errorf("drop the cluster's roles: %w", err)
@@ -196,6 +198,30 @@ func (s Standalone) Release(ctx context.Context) (notes []string, err error) {
 		notes = append(notes, fmt.Sprintf("the role %s stays: DROP ROLE %[1]s names what depends on it", role))
 	}
 	return append(notes, s.placeholderNotes()...), s.removeFiles()
+}
+
+// databasesToClean lists those in which the roles of a query have objects or privileges, or that may have our extension. Each
+// takes a server of its own, while the database is down.
+func (s Standalone) databasesToClean(ctx context.Context, roles string) (names []string, err error) {
+	concernsRoles := "EXISTS (SELECT FROM pg_shdepend WHERE dbid = d.oid AND refclassid = 'pg_authid'::regclass AND refobjid::regrole::text IN (" + roles + "))"
+	answers, err := s.run(ctx, "", "SELECT "+answerSQL("concat_ws(' ', oid, "+concernsRoles+", datname)")+
+		" FROM pg_database d WHERE datname <> 'template0' AND datconnlimit <> -2\n")
+	for _, answer := range answers {
+		oid, rest, _ := strings.Cut(answer, " ")
+		hasObjects, name, _ := strings.Cut(rest, " ")
+		if hasObjects != "f" || s.mayHaveExtension(oid) {
+			names = append(names, name)
+		}
+	}
+	return names, err
+}
+
+// mayHaveExtension looks into the file of a stopped database's pg_extension, where names are stored as they are. Without
+// plpgsql there, the catalog has moved or cannot be read this way.
+func (s Standalone) mayHaveExtension(databaseOID string) bool {
+	const pgExtensionOID = "3079"
+	catalog, err := os.ReadFile(s.p.dataFile(filepath.Join("base", databaseOID, pgExtensionOID)))
+	return err != nil || !bytes.Contains(catalog, []byte("plpgsql")) || bytes.Contains(catalog, []byte("pgquorum"))
 }
 
 // placeholderNotes names the placeholders of lost logical slots. They stay, or their consumers would skip changes (PROTOCOL 12.10.a).

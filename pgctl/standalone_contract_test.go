@@ -57,6 +57,31 @@ func TestContractRelease(t *testing.T) {
 	}
 }
 
+// TestContractReleaseSkipsCleanDatabases: only a database that may have something of ours gets a server of its own.
+func TestContractReleaseSkipsCleanDatabases(t *testing.T) {
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
+	const local = "options='-c synchronous_commit=local'"
+	c := w.connectAs(a, "postgres", "postgres", local)
+	for name, statement := range map[string]string{
+		"clean":     "CREATE TABLE pgquorum ()",
+		"granted":   "GRANT USAGE ON SCHEMA public TO pgquorum_local",
+		"extended":  "INSERT INTO pg_extension SELECT 99999, 'pgquorum', extowner, extnamespace, false, '1' FROM pg_extension",
+		"rewritten": "VACUUM FULL pg_extension",
+	} {
+		w.exec(c, "CREATE DATABASE "+name+" TEMPLATE template0")
+		w.exec(w.connectAs(a, "postgres", name, local), statement)
+	}
+	w.must(a.Kill())
+	w.must(a.Gone(w.ctx))
+	w.waitFor("the exit", func() bool { return !a.Running() })
+	names, err := StandaloneOf(a.Postgres).databasesToClean(w.ctx, "SELECT 'pgquorum_local'")
+	names = slices.DeleteFunc(names, func(name string) bool { return name == "postgres" })
+	if slices.Sort(names); err != nil || !slices.Equal(names, []string{"extended", "granted", "rewritten"}) {
+		t.Error(names, err)
+	}
+}
+
 // TestContractAdoptKilledData: recovery, and checksums after an interrupted attempt.
 func TestContractAdoptKilledData(t *testing.T) {
 	w := newTestCluster(t)
