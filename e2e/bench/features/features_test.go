@@ -23,13 +23,16 @@ func TestMain(m *testing.M) { harness.Main(m) }
 
 const page = "docs/reference/benchmarks.md"
 
+// oldMajor is the version that is upgraded. The files in testdata name it too.
+const oldMajor = "15"
+
 // TestBenchFeatures measures the rows that this build has no result for yet, or those whose names match PGQ_BENCH_PART.
 // PGQ_BENCH_SIZE_MB and PGQ_BENCH_TABLES give the large inputs. Once each row has a result, it writes the page.
 func TestBenchFeatures(t *testing.T) {
 	needs.Declare(t, needs.Root)
 	b := newBench(t)
 	for _, size := range []string{"small", "large"} {
-		for _, major := range []string{"18", "17"} {
+		for _, major := range []string{"18", oldMajor} {
 			for _, axis := range []axis{byCatalog, byBytes} {
 				t.Run(fmt.Sprint(axis, "-", size, "-", major), func(t *testing.T) { b.play(t, major, axis, size == "large") })
 			}

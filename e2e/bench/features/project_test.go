@@ -81,7 +81,7 @@ func newProject(t *testing.T, major string, in input, files string) *project {
 	p := &project{Project: harness.NewProject(t, "e2e/bench/features/testdata", major), input: in}
 	p.volumes = p.Sh("docker info -f '{{.DockerRootDir}}'") + "/volumes"
 	p.Sh(fmt.Sprintf(`printf 'NETWORK=%s\nCPUS=%d\n' >>.env`, network, runtime.NumCPU()))
-	if major == "17" {
+	if major == oldMajor {
 		p.Sh("sed -i 's#data:/var/lib/postgresql#&/data#' compose.yml")
 	}
 	p.client = harness.StartContainer(t, docker.Options{Image: harness.OfficialImage(t, "18"), Args: []string{"infinity"},

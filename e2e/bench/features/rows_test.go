@@ -232,7 +232,7 @@ func upgradeRow() row {
 		p.expect("SELECT current_setting('server_version_num')::int / 10000", 18)
 		p.expect("SELECT count(*) FROM orders", p.input.orders())
 	}
-	return row{name: "An upgrade from 17, with its dry run", beside: "`pg_upgrade`", sizes: ofBoth, major: "17",
+	return row{name: "An upgrade from " + oldMajor + ", with its dry run", beside: "`pg_upgrade`", sizes: ofBoth, major: oldMajor,
 		ours: way{layout: oneNode,
 			first: func(p *project) {
 				p.useImageOf("18")

@@ -5,7 +5,7 @@ FROM ${OLD} AS old
 RUN mkdir /libraries && ldd /usr/lib/postgresql/*/bin/postgres | awk '$3 ~ /^\// {print $3}' | xargs cp -t /libraries
 
 FROM ${NEW}
-COPY --from=old /usr/lib/postgresql/17 /usr/lib/postgresql/17
-COPY --from=old /usr/share/postgresql/17 /usr/share/postgresql/17
+COPY --from=old /usr/lib/postgresql/15 /usr/lib/postgresql/15
+COPY --from=old /usr/share/postgresql/15 /usr/share/postgresql/15
 COPY --from=old /libraries /libraries
-RUN echo /libraries >/etc/ld.so.conf.d/zz-last.conf && ldconfig && /usr/lib/postgresql/17/bin/postgres --version
+RUN echo /libraries >/etc/ld.so.conf.d/zz-last.conf && ldconfig && /usr/lib/postgresql/15/bin/postgres --version
