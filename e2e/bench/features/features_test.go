@@ -109,7 +109,7 @@ func (b *bench) play(t *testing.T, major string, a axis, large bool) {
 	// A row that fails leaves the projects in an unknown state, so the remaining rows get new ones.
 	for len(rows) > 0 {
 		left := len(rows)
-		t.Run("projects", func(t *testing.T) {
+		t.Run(fmt.Sprint(left, "-rows"), func(t *testing.T) {
 			ours, plain := startProjects(t, major, in)
 			for len(rows) > 0 {
 				r := rows[0]
