@@ -137,6 +137,7 @@ type node struct {
 
 	backups        atomic.Pointer[archive.Supervisor] // nil: there are none
 	finishBackups  func()                             // waits until the last WAL is archived
+	stopKit        func()                             // ends the copy of the binaries
 	backupAdvanced chan struct{}                      // from the agent to the supervisor
 
 	operator  *operator.Service
@@ -412,10 +413,10 @@ func (n *node) runAgent(ctx context.Context) (int, error) {
 	go func() { done <- n.loop.Run(ctx) }()
 	n.links.attach(n.loop)
 	n.tr.Load().RefreshHello()
+	n.stopKit = n.startComponents(ctx, n.kitComponents())
+	defer n.stopKit() // a departure deletes its files next
 	n.startComponents(ctx, n.watchers())
 	n.finishBackups = n.startComponents(ctx, n.backupComponents())
-	stopKit := n.startComponents(ctx, n.kitComponents())
-	defer stopKit() // a departure deletes its files next
 	select {
 	case code := <-done:
 		return code, nil
@@ -435,6 +436,7 @@ func (n *node) forwardEvents(ctx context.Context) {
 		case <-n.opt.Stop:
 			n.demotion.stopRequested.Store(true)
 			n.mount.stopping()
+			go n.stopKit() // a stopped standby waits for all processes, its ldd among them
 			n.loop.Post(agent.StopRequested{})
 		case <-n.opt.Reload:
 			n.reload()
