@@ -102,17 +102,13 @@ func (p *PrimaryTLS) PassesThrough() (yes, known bool) {
 
 // Follow passes the primary's certificate to use at each change until ctx ends, or nil if it is not the user's.
 func (p *PrimaryTLS) Follow(ctx context.Context, nodes Nodes, use func(*tls.Certificate), log *slog.Logger) {
-	err := poll.Until(ctx, retryDelay, func() (bool, error) {
+	for ctx.Err() == nil {
 		p.refresh(ctx, nodes, use, log)
-		return p.current.Load() != nil, nil
-	})
-	for tick := time.Tick(tlsInterval); err == nil; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick:
-			p.refresh(ctx, nodes, use, log)
+		pause := tlsInterval
+		if p.current.Load() == nil { // clients wait for the first answer
+			pause = retryDelay
 		}
+		poll.Sleep(ctx, pause)
 	}
 }
 
