@@ -164,3 +164,23 @@ func TestClaimedBackend(t *testing.T) {
 		}
 	}
 }
+
+// TestEndedConnectionAwaitsNoLease: the rest of a long message goes to the connection that had its start, even after that has
+// ended. The client's goroutine must not wait there for a lease that is over.
+func TestEndedConnectionAwaitsNoLease(t *testing.T) {
+	_, opt := labNodes(t, time.Minute)
+	g := New(opt)
+	s := g.register(nil, ClientArrived{From: "192.0.2.1"})
+	s.lease = &heldLease{}
+	g.unregister(s)
+	forwards := make(chan bool, 1)
+	go func() { forwards <- s.awaitLease() }()
+	select {
+	case may := <-forwards:
+		if may {
+			t.Error("it forwards without a lease")
+		}
+	case <-time.After(testTimeout):
+		t.Error("it still waits")
+	}
+}

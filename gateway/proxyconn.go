@@ -236,5 +236,6 @@ func (g *Gateway) unregister(s *proxyConn) {
 	defer g.mu.Unlock()
 	g.execute(g.m.Step(ClientLeft{Client: s.id}))
 	delete(g.conns, s.id)
+	s.interrupted.Store(true) // nothing interrupts it from now on, and its lease may never be renewed
 	s.releaseClaim()
 }
