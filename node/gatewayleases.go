@@ -31,8 +31,14 @@ type gatewayLeases struct {
 // grantLeases makes the node grant leases, unless it is in place. That node can die alone, and leave a backend stopped.
 func (n *node) grantLeases(p *pgctl.Postgres) {
 	if n.inPlace == nil {
-		n.gateways.Leases = gateway.NewLeases(gatewayLeases{n, pgctl.NewClaimedBackends(p, n.opt.Children.Suspended)})
+		n.gateways.Leases = gateway.NewLeases(gatewayLeases{n, pgctl.NewClaimedBackends(p, n.mayBeSuspended)})
 	}
+}
+
+// mayBeSuspended reports whether PID 1 or the watchdog may have stopped Postgres for lack of a lease (PROTOCOL 4.5).
+func (n *node) mayBeSuspended() bool {
+	dog := n.watchdog.Load()
+	return n.opt.Children.Suspended() || (dog != nil && dog.Overdue())
 }
 
 func (g gatewayLeases) PrimaryLease() time.Duration {

@@ -33,7 +33,7 @@ import (
 const stopLimit = 500 * time.Millisecond
 
 // cannotCommitSQL selects the backends that notice a SIGTERM before they can commit. They check for one after each of these
-// waits, and between getting a transaction ID and its commit. Only the end of a prepared transaction needs no ID.
+// waits, and the executor does so between getting a transaction ID and its commit. Only the end of a prepared transaction needs no ID.
 const cannotCommitSQL = `SELECT pid FROM pg_stat_get_activity(NULL) WHERE wait_event_type IN ('Client', 'Lock') OR wait_event = 'PgSleep'
 	OR backend_xid IS NULL AND wait_event IS DISTINCT FROM 'SyncRep' AND NOT EXISTS (SELECT FROM pg_prepared_xact())`
 
@@ -42,7 +42,8 @@ type ClaimedBackends struct {
 	p         *Postgres
 	suspended func() bool
 
-	mu sync.Mutex // held while backends are stopped
+	mu      sync.Mutex       // held while backends are stopped
+	stopped []procfs.Process // those that have yet to be continued
 }
 
 // NewClaimedBackends returns those of a server. suspended reports whether it must not run, for lack of a lease (PROTOCOL 4.5).
@@ -77,15 +78,11 @@ func (c *ClaimedBackends) Terminate(ctx context.Context, backends []procfs.Proce
 	defer c.mu.Unlock()
 	proc := procfs.NewReader()
 	alive = slices.DeleteFunc(slices.Clone(backends), func(b procfs.Process) bool { return !proc.Alive(b) })
-	if len(alive) == 0 {
-		return nil, nil
+	// Before any query, which may need a lightweight lock of a backend that an earlier call had to leave stopped.
+	if err := c.continueStopped(proc); err != nil || len(alive) == 0 || c.suspended() {
+		return alive, err
 	}
-	// All of them, since an earlier call may have left some to a watchdog that had already continued Postgres.
-	defer func() {
-		if !c.suspended() {
-			err = errors.Join(err, signalEach(proc, alive, unix.SIGCONT))
-		}
-	}()
+	defer func() { err = errors.Join(err, c.continueStopped(proc)) }()
 	due, err := c.cannotCommit(ctx, alive) // the others are not disturbed
 	if err != nil || len(due) == 0 {
 		return alive, err
@@ -97,10 +94,27 @@ func (c *ClaimedBackends) Terminate(ctx context.Context, backends []procfs.Proce
 	return alive, signalEach(proc, due, unix.SIGTERM)
 }
 
+// continueStopped continues the backends that were stopped here. While Postgres is suspended, that is left to the watchdog,
+// or to the next call if the watchdog has been faster.
+func (c *ClaimedBackends) continueStopped(proc *procfs.Reader) error {
+	if len(c.stopped) == 0 || c.suspended() {
+		return nil
+	}
+	err := signalEach(proc, c.stopped, unix.SIGCONT)
+	if c.suspended() { // the suspension may have come before that signal
+		return errors.Join(err, signalEach(proc, c.stopped, unix.SIGSTOP))
+	}
+	if err == nil {
+		c.stopped = nil
+	}
+	return err
+}
+
 // stopAndLookAgain stops backends, and returns those that still cannot commit.
 func (c *ClaimedBackends) stopAndLookAgain(ctx context.Context, proc *procfs.Reader, backends []procfs.Process) ([]procfs.Process, error) {
 	limit, cancel := context.WithTimeout(ctx, stopLimit)
 	defer cancel()
+	c.stopped = append(c.stopped, backends...)
 	if err := signalEach(proc, backends, unix.SIGSTOP); err != nil {
 		return nil, err
 	}

@@ -50,6 +50,7 @@ type Client struct {
 	ownsNamespace bool
 
 	confirmed atomic.Int64 // the deadline that the child has confirmed; 0 when disarmed
+	lapsed    atomic.Bool  // it has fired, and confirmed nothing since
 	fired     atomic.Uint64
 	untold    atomic.Bool // we have suspended everything, and the child does not know yet
 
@@ -157,6 +158,7 @@ func (c *Client) readLoop() {
 		}
 		if m.kind == kindFired {
 			c.fired.Add(1)
+			c.lapsed.Store(true)
 			c.confirmed.Store(0)
 			continue
 		}
@@ -166,6 +168,7 @@ func (c *Client) readLoop() {
 		c.mu.Unlock()
 		if ok && w.arms && m.kind == kindAck {
 			c.confirmed.Store(w.deadline)
+			c.lapsed.Store(false)
 		}
 		if w.done != nil {
 			w.done <- m.kind == kindAck
@@ -266,6 +269,12 @@ func (c *Client) Disarm() error {
 
 // Confirmed is the deadline that the watchdog has confirmed last, 0 when there is none.
 func (c *Client) Confirmed() time.Duration { return time.Duration(c.confirmed.Load()) }
+
+// Overdue reports whether the watchdog may have suspended the other processes. It does that without PID 1, which may be stalled.
+func (c *Client) Overdue() bool {
+	deadline := c.Confirmed() // first: it is reset after lapsed is set
+	return (deadline != 0 && deadline <= Now()) || c.lapsed.Load()
+}
 
 // Hold gives the watchdog a copy of a connection's socket and returns when it has confirmed that it holds it.
 // Release takes the copy back; it does not wait and may be called more than once. A hold ends with the watchdog.

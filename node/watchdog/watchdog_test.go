@@ -113,6 +113,9 @@ func TestDeadlineKills(t *testing.T) {
 		t.Logf("killed and reaped %s after the deadline", at-later)
 	}
 	eventually(t, "it reports that it fired", func() bool { return c.fired.Load() == 1 && c.Confirmed() == 0 })
+	if !c.Overdue() {
+		t.Error("it has fired, and is not overdue")
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	if err := children.Gone(ctx); err != nil {
@@ -120,6 +123,9 @@ func TestDeadlineKills(t *testing.T) {
 	}
 	if !c.isAlive() {
 		t.Error("killed itself")
+	}
+	if err := arm(ctx, c, Now()+time.Hour); err != nil || c.Overdue() {
+		t.Errorf("under a new lease, it is overdue: %t, %v", c.Overdue(), err)
 	}
 }
 
