@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/api"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/node/entrance"
 	"github.com/pgquorum/pgquorum/raft/transport"
@@ -29,7 +30,7 @@ func (e entranceWatch) run(ctx context.Context) {
 	standsBehindGateway := cfg.ShareSockets && !cfg.Witness() // a witness may have the variables of the data nodes, but no application
 	w := entrance.Watcher{
 		StateDir: stateDir, Expected: cfg.GatewayExpected || standsBehindGateway, Linked: e.n.gateways.Gateways, Serves: e.serves,
-		Absent: e.absentMembers, Machines: e.otherMachines, After: e.n.pulse.After,
+		Absent: e.absentMembers, Machines: e.otherMachines, After: e.n.pulse.After, Redundant: e.isRedundant,
 		Report: func(l cluster.Problems) { e.n.loop.Post(agent.EntranceSeen{Problems: l}) },
 	}
 	w.Run(ctx)
@@ -39,6 +40,8 @@ func (e entranceWatch) serves(ctx context.Context) bool {
 	s, err := e.n.service(ctx)
 	return err == nil && s.Writes
 }
+
+func (e entranceWatch) isRedundant() bool { return api.Status(apiNode{e.n}.View()).Redundant }
 
 func (e entranceWatch) absentMembers() (names []cluster.NodeName) {
 	state := e.n.fsm.State()

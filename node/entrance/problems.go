@@ -28,7 +28,7 @@ type Situation struct {
 	ServingSince time.Time // zero: this node is not the serving primary
 	// Expected means that the project's files have a gateway on each node's machine, for the applications there.
 	Expected bool
-	// WithoutOwnSince is since when no gateway has been linked but those of other members' machines. Zero: one is.
+	// WithoutOwnSince is since when the gateway that is expected on this node's machine has been missing. Zero: it is not.
 	WithoutOwnSince time.Time
 	// Absent are the members without a link.
 	Absent []cluster.NodeName
@@ -87,7 +87,7 @@ func (r *Roster) Problems(s Situation) (l cluster.Problems) {
 	}
 	gone = slices.DeleteFunc(gone, s.isReportedElsewhere)
 	switch {
-	case s.Expected && s.hasLasted(s.WithoutOwnSince):
+	case s.hasLasted(s.WithoutOwnSince):
 		l.Add(cluster.ProblemGatewayGone, cluster.SeverityError, "its machine has no gateway for the applications there", goneRemedy)
 	case isPrimary && len(gone) > 0:
 		l.Add(cluster.ProblemGatewayGone, cluster.SeverityWarning, describeGone(gone), goneRemedy+". If you have removed it, this ends within an hour")
@@ -105,11 +105,11 @@ func problemsWithoutGateways(s Situation, gone []Entry) (l cluster.Problems) {
 	return l
 }
 
-// hasOwn reports whether a gateway is linked that is not on another member's machine.
-func (r *Roster) hasOwn(machines map[string]cluster.Member) bool {
-	return slices.ContainsFunc(r.Entries, func(e Entry) bool {
+// own returns the gateways, linked or gone, that are not on another member's machine.
+func (r *Roster) own(machines map[string]cluster.Member) []Entry {
+	return slices.DeleteFunc(slices.Clone(r.Entries), func(e Entry) bool {
 		_, isElsewhere := machines[e.Address]
-		return !e.isGone() && !isElsewhere
+		return isElsewhere
 	})
 }
 

@@ -157,6 +157,39 @@ func TestGatewayOnEachMachine(t *testing.T) {
 	}
 }
 
+// TestGatewayOfNewMachine: a slow clone raises no alarm about the gateway that follows it. One that stays away does.
+func TestGatewayOfNewMachine(t *testing.T) {
+	elsewhere, own := view.Gateway{Name: "gateway-db1", Address: "192.0.2.1"}, view.Gateway{Name: "gateway-db2", Address: "172.18.0.3"}
+	var machines map[string]cluster.Member // unknown until the node has joined
+	linked, isRedundant, now := []view.Gateway{elsewhere}, false, time.Now()
+	w := Watcher{
+		StateDir: t.TempDir(), Expected: true, Serves: func(context.Context) bool { return false }, Report: func(cluster.Problems) {},
+		Absent: func() []cluster.NodeName { return nil }, Machines: func() map[string]cluster.Member { return machines },
+		Linked: func() []view.Gateway { return linked }, Redundant: func() bool { return isRedundant },
+	}
+	expect := func(when string, after time.Duration, want cluster.ProblemCode) {
+		t.Helper()
+		w.step(t.Context(), now)
+		now = now.Add(after)
+		w.step(t.Context(), now)
+		if got := w.reported.Trouble().Code; got != want {
+			t.Fatalf("%s: got %q, want %q", when, got, want)
+		}
+	}
+	expect("before it joins", time.Minute, "")
+	machines = map[string]cluster.Member{elsewhere.Address: {Name: "db1"}}
+	expect("while it clones", time.Hour, "")
+	isRedundant = true
+	expect("while deploy starts the gateway", patience-time.Second, "")
+	expect("if that does not come", time.Second, cluster.ProblemGatewayGone)
+	isRedundant = false
+	expect("if a node fails too", time.Minute, cluster.ProblemGatewayGone)
+	linked = append(linked, own)
+	expect("once it has come", time.Minute, "")
+	linked = linked[:1]
+	expect("if it goes, even without redundancy", patience, cluster.ProblemGatewayGone)
+}
+
 func TestRefusedClients(t *testing.T) {
 	s := newStory(t)
 	db := named("db")

@@ -39,6 +39,8 @@ type Watcher struct {
 	Absent   func() []cluster.NodeName
 	Machines func() map[string]cluster.Member
 	After    func(time.Duration) <-chan time.Time
+	// Redundant is whether the cluster can lose any one node.
+	Redundant func() bool
 	// Report is called whenever the problems change.
 	Report func(cluster.Problems)
 
@@ -77,7 +79,7 @@ func (w *Watcher) step(ctx context.Context, now time.Time) {
 	w.save()
 	machines := w.Machines()
 	w.withoutOwnSince = cmp.Or(w.withoutOwnSince, now)
-	if w.roster.hasOwn(machines) {
+	if !w.missesOwn(now, machines) {
 		w.withoutOwnSince = time.Time{}
 	}
 	problems := w.roster.Problems(Situation{
@@ -87,6 +89,17 @@ func (w *Watcher) step(ctx context.Context, now time.Time) {
 		w.reported = problems
 		w.Report(slices.Clone(problems))
 	}
+}
+
+// missesOwn reports whether this machine's gateway should be linked, and is not. deploy starts a machine's first gateway only when
+// the cluster is redundant, which takes as long as the slowest clone.
+func (w *Watcher) missesOwn(now time.Time, machines map[string]cluster.Member) bool {
+	own := w.roster.own(machines)
+	if !w.Expected || slices.ContainsFunc(own, func(e Entry) bool { return !e.isGone() }) {
+		return false
+	}
+	isOverdue := now.Sub(w.withoutOwnSince) >= patience // the loss of a node does not end the problem
+	return len(own) > 0 || isOverdue || w.Redundant()
 }
 
 // tryPorts connects to each gateway as a client would, unless clients have just done so. A gateway ignores a connection that
