@@ -192,7 +192,6 @@ func explain(v *view.View, epoch uint64) []explainRow {
 	return out
 }
 
-// logStatsRow is a member's position in the raft log.
 type machineRow struct {
 	Node    string `json:"node"`
 	Address string `json:"address"`
@@ -205,6 +204,7 @@ func machines(v *view.View, _ uint64) (out []machineRow) {
 	return out
 }
 
+// logStatsRow is a member's position in the raft log.
 type logStatsRow struct {
 	Node    string  `json:"node"`
 	Leads   bool    `json:"leads"`
