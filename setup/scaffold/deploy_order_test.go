@@ -3,6 +3,7 @@
 package scaffold
 
 import (
+	"net"
 	"os/exec"
 	"strings"
 	"testing"
@@ -59,6 +60,24 @@ func TestDeployOrder(t *testing.T) {
 		log, err := shell.Output()
 		if got := strings.Join(strings.Fields(string(log)), " "); err != nil || got != c.want {
 			t.Errorf("%s: got %q (%v), want %q\n%s", name, got, err, c.want, said.String())
+		}
+	}
+}
+
+// TestDeployNeedsDockerSocket: a machine on which the starter could not run is refused among the checks.
+func TestDeployNeedsDockerSocket(t *testing.T) {
+	t.Chdir(t.TempDir()) // the whole path may be too long for a socket
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "unix", "present")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	for path, want := range map[string]string{"present": "", "absent": "db2: Docker has no socket at absent, where the service db-starter needs it."} {
+		shell := exec.CommandContext(t.Context(), "sh", "-s", "--", path)
+		shell.Stdin = strings.NewReader(strings.TrimSuffix(projectDeployScript, "main \"$@\"\n") + `node=db2 starter=db-starter; check_socket "$1"`)
+		said, err := shell.CombinedOutput()
+		if got, _, _ := strings.Cut(string(said), "\n"); got != want || (err == nil) != (want == "") {
+			t.Errorf("%s: got %q (%v), want %q", path, said, err, want)
 		}
 	}
 }

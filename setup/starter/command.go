@@ -22,9 +22,10 @@ const (
 	Command = "starter"
 	// Socket is where its container needs Docker's socket.
 	Socket = "/var/run/docker.sock"
+	// StateDir is where it needs a volume, for what has to outlast a reboot. It writes nowhere else.
+	StateDir = "/var/lib/pgquorum-starter"
 
-	// memoryFile is in the container's own file system, so it outlasts a reboot, and goes with the container.
-	memoryFile = "/pgquorum-starter.json"
+	memoryFile = StateDir + "/containers.json"
 	interval   = 5 * time.Second
 )
 
@@ -50,7 +51,7 @@ func Run(ctx context.Context, args []string, log *slog.Logger) error {
 		docker: newDocker(Socket), project: args[0], services: args[1:], addresses: machineAddresses, log: log,
 		file: memoryFile, awaited: map[string]netip.Addr{},
 	}
-	s.stored, _ = os.ReadFile(s.file) // a new container has none
+	s.stored, _ = os.ReadFile(s.file) // a new volume has none
 	for {
 		if err := s.look(ctx); err != nil && ctx.Err() == nil {
 			return err

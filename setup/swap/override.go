@@ -111,6 +111,9 @@ func (v override) volumes() []string {
 	for _, node := range v.names {
 		names = append(names, socketVolume(node))
 	}
+	if v.spreads() {
+		names = append(names, v.starterService())
+	}
 	return names
 }
 

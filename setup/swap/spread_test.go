@@ -141,8 +141,12 @@ func checkStarter(t *testing.T, starter, node types.ServiceConfig) {
 	if len(starter.Ports)+len(starter.Environment)+len(starter.Secrets) > 0 {
 		t.Errorf("the starter has %v, %v and %v", starter.Ports, starter.Environment, starter.Secrets)
 	}
+	if !starter.ReadOnly || !slices.Equal(starter.CapDrop, []string{"ALL"}) {
+		t.Errorf("the starter has read_only %t, and drops %v", starter.ReadOnly, starter.CapDrop)
+	}
 	for _, mount := range starter.Volumes {
-		if mount.Source != "" && mount.Target != "/var/run/docker.sock" && mount.Target != programPath {
+		isOwn := mount.Source == "" || mount.Source == starter.Name
+		if !isOwn && mount.Target != "/var/run/docker.sock" && mount.Target != programPath {
 			t.Errorf("the starter mounts %s", mount.Source)
 		}
 	}

@@ -105,6 +105,7 @@ on_host() {
 # check_files refuses what would lose a file or start a second database, and prints facts about the machine.
 check_files() {
 	check_place
+	check_socket /var/run/docker.sock
 	check_edits
 	check_shared_files
 	read_config "$state/new" || fail "$node: Compose rejects the files. Correct them. It needs version 2.26 or later."
@@ -153,6 +154,12 @@ check_place() {
 	is_witness "$node" || entry needs | while IFS= read -r path; do
 		[ -e "$(on_host "$path")" ] || fail "$node: the service needs $path, which deploy does not copy. Put it on the machine, with its owner and mode."
 	done
+}
+
+# check_socket PATH: without it the starter would fail after the node has changed, and so would each `docker compose up`.
+check_socket() {
+	[ -S "$1" ] || fail "$node: Docker has no socket at $1, where the service $starter needs it." \
+		"Let Docker listen there too: add '-H unix://$1' to the options of dockerd, or that address to \"hosts\" in its daemon.json."
 }
 
 # check_rules SERVICE checks pg_hba.conf of the Postgres that this service runs, or leads to.
