@@ -195,3 +195,25 @@ func TestPlannedStopNeedsNoProbation(t *testing.T) {
 		m.expectAlone(standby, switchoverPause)
 	}
 }
+
+// TestCutPairOutlastsNoClient: if only the link between the data nodes is cut, commits first wait on the primary, and then each node
+// is elected in turn. A gateway's wait runs only while no node admits clients, and must outlast that (PROTOCOL 16.3).
+func TestCutPairOutlastsNoClient(t *testing.T) {
+	const gatewayWait = cluster.MinDegrade + 10*time.Second
+	admits := func(n *node) bool { return n.life.pg != nil && n.life.pg.gate }
+	for seed := range uint64(4) {
+		m, primary, standby, _ := newPair(t, seed+1, cluster.DegradeAuto)
+		w := m.w
+		w.cutBetween(standby, primary)
+		cutAt, admittedAt := w.now, w.now
+		m.until("a commit", 45*time.Second, func() bool {
+			if w.now-admittedAt >= gatewayWait {
+				t.Fatalf("seed %d: no node has admitted clients for %s\n%s", seed+1, gatewayWait, w.Summary())
+			}
+			if admits(primary) || admits(standby) {
+				admittedAt = w.now
+			}
+			return w.check.lastAck > cutAt+time.Second
+		})
+	}
+}
