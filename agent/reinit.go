@@ -66,7 +66,7 @@ func (m *Machine) whyNotReinit(r cluster.Request) string {
 			"add --may-stop-writes to accept that"
 	case !r.MayLose && !m.pg.Streaming && m.mayBeAheadOfPrimary():
 		return "the data of " + name + " may have commits that no other node has: copy its volume if you want them " +
-			"(docs/guides/disaster-recovery.md#inspect-an-old-volume), and add --may-lose-commits"
+			"(docs/guides/troubleshooting.md#inspect-an-old-volume), and add --may-lose-commits"
 	}
 	return ""
 }

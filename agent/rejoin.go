@@ -374,7 +374,7 @@ func (m *Machine) whyNotMakeRoom(r cluster.Request) string {
 		return msgPrimaryDamaged
 	case !r.MayLose && m.mayBeAheadOfPrimary():
 		return "the old data of " + name + " may have commits that no other node has: copy its volume if you want " +
-			"them (docs/guides/disaster-recovery.md#inspect-an-old-volume), and add --may-lose-commits"
+			"them (docs/guides/troubleshooting.md#inspect-an-old-volume), and add --may-lose-commits"
 	}
 	return ""
 }

@@ -172,6 +172,6 @@ func (m *Machine) addSlotStatus(status *cluster.Status) {
 	if len(s.lost) > 0 {
 		status.Advice = append(status.Advice, fmt.Sprintf(
 			"logical slots that did not survive the last change of primary: %s. "+
-				"Their consumers have to resynchronize (docs/guides/logical-replication.md)", strings.Join(s.lost, ", ")))
+				"Their consumers have to resynchronize (docs/guides/replicate.md#logical-replication)", strings.Join(s.lost, ", ")))
 	}
 }

@@ -25,7 +25,7 @@ func TestMetricsDoc(t *testing.T) {
 	b.WriteString("| Alert | Meaning | Condition | For |\n|---|---|---|---|\n")
 	plain := strings.NewReplacer("{{ $labels.instance }}", "NODE", "{{ $labels.peer }}", "NODE", "{{ $labels.gateway }}", "NAME", "{{ $labels.reason }}", "REASON")
 	for _, a := range alerts {
-		fmt.Fprintf(&b, "| [Pgquorum%s](../guides/troubleshooting.md#pgquorum%s) | %s | `%s` | %s |\n", a.name, strings.ToLower(a.name), plain.Replace(a.means), a.condition, a.lasts)
+		fmt.Fprintf(&b, "| [Pgquorum%s](../guides/troubleshooting.md#%s) | %s | `%s` | %s |\n", a.name, a.runbook, plain.Replace(a.means), a.condition, a.lasts)
 	}
 	manual.Table(t, page, b.String(), *rewrite)
 }

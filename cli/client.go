@@ -205,7 +205,7 @@ func (c *client) serverBypassesNode() bool {
 
 var errPassedBy = errors.New("no backups are taken, because this container has started Postgres without pgquorum: " +
 	"in your compose file, give the service entrypoint: [/usr/local/bin/pgquorum, run], and the server's options as its command; " +
-	"then repeat pgquorum init, and deploy what it writes (docs/guides/images.md)")
+	"then repeat pgquorum init, and deploy what it writes (docs/reference/images.md)")
 
 var errGateway = errors.New("this container is a gateway: run the command on a node")
 

@@ -11,5 +11,5 @@
 //   - render*.go, gateways.go and startsteps.go print the parts of the status. format.go and json.go are for all output.
 //
 // A command takes a Call and returns the exit code. It reads nothing else of its process, so that tests can run it;
-// only doctor and psql also inspect the container. docs/reference/cli.md shows the output and exit codes.
+// only doctor and psql also inspect the container. docs/reference/commands.md shows the output and exit codes.
 package cli

@@ -329,7 +329,7 @@ func foreignDataRules() []Rule[NodeView, NodeOutcome] {
 			"R155", "9.11", "what was written outside the cluster exists only here",
 			func(v *NodeView) bool { return v.Disk == DiskOutside && !v.primary() },
 			trouble(ActStop, "written_outside", "Postgres has run on this volume outside the cluster, and what it wrote exists only here: it is left as it is", "If that server still runs, stop it now: "+
-				"your application may be writing to it. Save what you need, then move this volume aside; or begin a new cluster from it (docs/guides/migrate.md#roll-back-to-a-single-server)"),
+				"your application may be writing to it. Save what you need, then move this volume aside; or begin a new cluster from it (docs/guides/swap.md#leave-a-cluster)"),
 		},
 	}
 }

@@ -1,5 +1,5 @@
 # One node on each host. `pg` runs PostgreSQL. The gateway `db` routes the host's applications to the current primary,
-# on whichever host that is. See docs/guides/install.md.
+# on whichever host that is. See docs/guides/layouts.md#machines-of-its-own.
 #
 # `pgquorum init --hosts` writes a directory for each host. They differ only in .env, which names the node and gateway.
 #

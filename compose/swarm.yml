@@ -1,5 +1,5 @@
 # Docker Swarm: `pg` runs PostgreSQL on each host with the label pgquorum=node. The gateway `db` routes applications to
-# the current primary. See docs/guides/swarm.md.
+# the current primary. See docs/guides/layouts.md#swarm.
 #
 # The names of the hosts, their addresses, and the network of the nodes. For the overlay, write [] and [pgquorum].
 x-nodes: &nodes "pg1,pg2,pg3"

@@ -6,7 +6,7 @@
 # Then set COMPOSE_FILE=docker-compose.yml:witness.yml in .env, so that later commands need no -f. If you have a
 # docker-compose.override.yml, list it after docker-compose.yml in both places.
 #
-# docs/guides/install.md describes the loss of each node, and the same setup on three hosts.
+# docs/guides/layouts.md#a-witness describes the loss of each node, and the same setup on three hosts.
 
 x-data: &data
   environment:

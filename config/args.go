@@ -96,7 +96,7 @@ func (c Config) missingFiles(readFile func(string) ([]byte, error)) []Problem {
 			missing = append(missing, Problem{
 				Variable: "argument " + s.Form, Rule: fmt.Sprintf("%s cannot be read: %v", s.Value, withoutPath(err)),
 				Fix: "mount it, or build it into the image; if the base image's entrypoint writes it at each start, have PGQUORUM_PRESTART do that" +
-					" (docs/guides/images.md), because a member of a cluster does not run that entrypoint",
+					" (docs/reference/images.md), because a member of a cluster does not run that entrypoint",
 			})
 		}
 	}

@@ -21,7 +21,7 @@ import (
 	"github.com/pgquorum/pgquorum/tools/manual"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the output of the commands into docs/reference/cli.md")
+var rewrite = flag.Bool("rewrite", false, "write the output of the commands into docs/reference/commands.md")
 
 // commandBlock matches a code block that shows a command and its output.
 var commandBlock = regexp.MustCompile("(?s)```console\n\\$ pgquorum ([^\n]+)\n(.*?)```")
@@ -71,10 +71,10 @@ func serveRecordedCluster(t *testing.T) func(args ...string) (code int, out stri
 	}
 }
 
-// TestCommandsPage: what docs/reference/cli.md shows is what the commands print.
+// TestCommandsPage: what docs/reference/commands.md shows is what the commands print.
 func TestCommandsPage(t *testing.T) {
 	recorded := serveRecordedCluster(t)
-	const page = "../docs/reference/cli.md"
+	const page = "../docs/reference/commands.md"
 	before, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)

@@ -42,7 +42,7 @@ func leaveCluster(pgdata string, warn func(string, ...any)) {
 		warn("warning: the replication slots of the cluster's other members stay, and Postgres keeps all WAL for them: %v", err)
 	case len(slots) > 0:
 		warn("this volume was a cluster member's: %d replication slots of other members are dropped, or Postgres would keep all WAL for them", len(slots))
-		warn("warning: if its cluster is started again, it may overwrite what is written here; docs/guides/migrate.md#roll-back-to-a-single-server explains how to keep it")
+		warn("warning: if its cluster is started again, it may overwrite what is written here; docs/guides/swap.md#leave-a-cluster explains how to keep it")
 	}
 	if fsinfo.HasEntry(filepath.Join(pgdata, "standby.signal")) {
 		warn("warning: this volume was a standby's: the server is read-only and has no upstream; use the volume of the last primary")

@@ -188,7 +188,7 @@ func (p promotion) check() (loss string, err error) {
 		case a.err != nil:
 			doubt = "the source may still take writes: " + a.err.Error()
 		case !a.Standby && !p.isBucket:
-			return "", fmt.Errorf("%s still takes writes: run pgquorum demote there, or shut it down cleanly (docs/guides/standby-cluster.md#promote)", a.name)
+			return "", fmt.Errorf("%s still takes writes: run pgquorum demote there, or shut it down cleanly (docs/guides/replicate.md#promote)", a.name)
 		case a.End.Compare(p.end) > 0 && a.End.LSN > p.end.LSN:
 			doubt = fmt.Sprintf("%s has %s of WAL that this node lacks", a.name, bytesize.Format(a.End.LSN-p.end.LSN))
 		}

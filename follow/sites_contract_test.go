@@ -23,7 +23,7 @@ const hangTimeout = 5 * time.Minute
 
 const sourcePassword = "the-password-of-mover"
 
-// sourceSQL creates the role of docs/guides/standby-cluster.md, and the table with its first row.
+// sourceSQL creates the role of docs/guides/replicate.md#follow-another-server, and the table with its first row.
 const sourceSQL = `CREATE ROLE mover LOGIN REPLICATION PASSWORD '` + sourcePassword + `' IN ROLE pg_read_all_settings;
 	GRANT EXECUTE ON FUNCTION pg_read_file(text), pg_ls_dir(text), pg_ls_dir(text, boolean, boolean), pg_stat_file(text, boolean),
 		pg_read_binary_file(text), pg_read_binary_file(text, bigint, bigint, boolean) TO mover;

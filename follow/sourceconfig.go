@@ -37,7 +37,7 @@ var hbaKey = cluster.FileHBA.Key("")
 // closedRules stand in for rules that cannot be had, since any others might be wider.
 const closedRules = "# Made by pgquorum, which could not read the source's rules. Add them here.\nlocal all all trust\n"
 
-const grantAdvice = "see docs/guides/standby-cluster.md#settings-and-access-rules"
+const grantAdvice = "see docs/guides/replicate.md#settings-and-access-rules"
 
 // machineSettings belong to the source's machines or to its HA manager. Operators set the last one just before they move.
 var machineSettings = []string{

@@ -89,7 +89,7 @@ func (n *node) adoptionBlocker(ctx context.Context) string {
 		return fmt.Sprintf("there is data in %s: %v", o.Adopt, err)
 	case differ != "":
 		return "there is data in " + o.Adopt + " whose collation versions differ from this image's (" + differ + "), which damages " +
-			"indexes: use an image on the same release of the same system, or reindex first (docs/guides/migrate.md#resolve-a-waiting-node)"
+			"indexes: use an image on the same release of the same system, or reindex first (docs/guides/troubleshooting.md#resolve-a-waiting-node)"
 	}
 	return ""
 }
@@ -110,7 +110,7 @@ func (n *node) joinBlocker(f *form.Formation, own cluster.Offer) string {
 		return found + o.Waits
 	case f.State == nil && ((o.Adopt != "" && o.Adopt != n.opt.Postgres.DataDir) || (own.System != 0 && f.System != 0 && own.System != f.System)):
 		return found + "the data in " + cmp.Or(o.Adopt, n.opt.Postgres.DataDir) + " is left untouched: move it aside, or the whole volume" +
-			" (to migrate it, bootstrap the cluster again: docs/guides/migrate.md#resolve-a-waiting-node)"
+			" (to migrate it, bootstrap the cluster again: docs/guides/troubleshooting.md#resolve-a-waiting-node)"
 	}
 	return ""
 }

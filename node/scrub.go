@@ -61,7 +61,7 @@ func checkPageFormat(dataDir string) []status.Check {
 	case err == nil && !dir.Checksums && obstacle != "":
 		c.Text = off + "They cannot safely be enabled: " + obstacle
 	case err == nil && !dir.Checksums:
-		c.Text = off + "See docs/guides/migrate.md#enable-checksums"
+		c.Text = off + "See docs/guides/swap.md#enable-checksums"
 	default:
 		return nil
 	}

@@ -122,7 +122,7 @@ func checksumAdvice(dir string) string {
 	if obstacle != "" {
 		return off + "; they cannot safely be enabled: " + obstacle
 	}
-	return off + ": see docs/guides/migrate.md#enable-checksums"
+	return off + ": see docs/guides/swap.md#enable-checksums"
 }
 
 // habitsSQL finds what did no harm on a single server: its kind, how often it occurs, and an example.

@@ -39,7 +39,7 @@ func TestSlowVoter(t *testing.T) {
 	}{
 		{400 * time.Millisecond, 500 * time.Millisecond, true},
 		{1200 * time.Millisecond, 500 * time.Millisecond, false}, // raft draws up to twice the timeout
-		{1200 * time.Millisecond, 1500 * time.Millisecond, true}, // as docs/requirements.md#sizing advises
+		{1200 * time.Millisecond, 1500 * time.Millisecond, true}, // as docs/limits.md#sizing advises
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			if got := elects(t, c.fsync, c.timeout); got != c.elects {

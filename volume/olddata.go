@@ -147,7 +147,7 @@ func (l Layout) ChooseAdoption(a Request, f Facts, adopt, member bool) AdoptionC
 	case member:
 		return AdoptionChoice{Waits: found + "its data directory " + l.DataDir + " is empty: set PGDATA to where the data is, or move it away"}
 	case !adopt:
-		return AdoptionChoice{Waits: found + "set PGQUORUM_ADOPT=yes to bootstrap the cluster from it (docs/guides/migrate.md), or move it away"}
+		return AdoptionChoice{Waits: found + "set PGQUORUM_ADOPT=yes to bootstrap the cluster from it (docs/guides/layouts.md#migrate-from-another-cluster), or move it away"}
 	case len(ours) > 1:
 		return AdoptionChoice{Waits: found + "PGQUORUM_ADOPT takes one: move the others away"}
 	case f.mountOf(d.Path).ephemeralReason() != "" && !a.Ephemeral:

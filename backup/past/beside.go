@@ -73,7 +73,7 @@ func (j *Job) restoreBeside(ctx context.Context, o Order) (loss string, err erro
 func (o Order) check(f backup.Found) error {
 	// A line is one history of a cluster in the backups, with one major version.
 	if major := kit.DataMajor(o.DataDir); f.Line.Postgres != major {
-		return fmt.Errorf("that backup is from Postgres %d, and the cluster has %d: use pgquorum dump, or new volumes (docs/guides/restore.md#restore-on-new-machines)", f.Line.Postgres, major)
+		return fmt.Errorf("that backup is from Postgres %d, and the cluster has %d: use pgquorum dump, or new volumes (docs/guides/restore.md#bring-back-a-lost-host)", f.Line.Postgres, major)
 	}
 	return o.checkClonesFit(f.DataBytes)
 }

@@ -1,4 +1,4 @@
-# PgBouncer in transaction mode, in front of the gateway `db`. See docs/guides/connect.md#add-pgbouncer.
+# PgBouncer in transaction mode, in front of the gateway `db`. See docs/guides/layouts.md#add-pgbouncer.
 
 x-pgbouncer: &pgbouncer
   build:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# The clusters that docs/guides/migrate.md migrates from, with the real programs: see TestMovingIn.
+# The clusters that docs/guides/layouts.md migrates from, with the real programs: see TestMovingIn.
 ARG BASE
 FROM ${BASE}
 ARG PACKAGES

@@ -1,4 +1,4 @@
-# Test stand-ins for the images in docs/guides/images.md. Each has one family's user, layout and entrypoint, as far as they
+# Test stand-ins for the images in docs/reference/images.md. Each has one family's user, layout and entrypoint, as far as they
 # affect PID 1. The extensions are Debian packages. To build one: images/families/build NAME.
 #
 # Few steps, because each is slow. An empty ENV hides a variable that only images based on the official one have.

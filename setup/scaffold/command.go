@@ -161,7 +161,7 @@ func (p project) nextSteps() string {
 	}
 	b.WriteString(p.backups.advice())
 	if p.podman {
-		b.WriteString("\nThe nodes return after a reboot only if podman-restart.service is enabled: see Podman in docs/guides/install.md.\n")
+		b.WriteString("\nThe nodes return after a reboot only if podman-restart.service is enabled: see docs/guides/layouts.md#podman.\n")
 	}
 	fmt.Fprintf(&b, "\nThe password of the user postgres is in %s.\n", p.files()[0].path)
 	if len(p.hosts) == 0 {

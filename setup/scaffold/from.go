@@ -80,7 +80,7 @@ type changes struct {
 
 func swapIn(podman bool, args command.Args, c Container, stdout io.Writer) (err error) {
 	if podman && args.Given(command.Hosts) {
-		return fmt.Errorf("--from with --hosts needs Docker, as its script %s does: for Podman, see docs/guides/install.md", swap.DeployFile)
+		return fmt.Errorf("--from with --hosts needs Docker, as its script %s does: for Podman, see docs/guides/layouts.md#podman", swap.DeployFile)
 	}
 	s := swapper{refreshes: args.Bool(command.Refresh), program: c.Program}
 	if s.view, err = newView(args.Text(command.Dir), args.List(command.From), c.MountTable); err != nil {

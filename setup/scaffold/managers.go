@@ -58,7 +58,7 @@ func checkUnmanagedProject(v *view, image string) error {
 
   docker run --rm -i `+image+` pgquorum init --print < compose.yml
 
-For failover, run the project from a directory of your own instead, as docs/guides/migrate.md describes:
+For failover, run the project from a directory of your own instead, as docs/guides/managers.md describes:
   1. Note its name in docker compose ls. Stop it in the manager, and turn off its automatic deployments.
      Do not delete it there, because that may delete its volumes.
   2. Copy this directory elsewhere with cp -a, and also what the project mounts from beside it.

@@ -56,7 +56,7 @@ func (s *swapper) exposureNote() string {
 		return ""
 	}
 	return fmt.Sprintf("WARNING: until now, git could get %s and the backups, and a build all secrets.\n"+
-		"See docs/guides/migrate.md#git-and-builds.\n", s.path(swap.SettingsFile))
+		"See docs/guides/swap.md#git-and-builds.\n", s.path(swap.SettingsFile))
 }
 
 // privateDirs returns the directories with secrets, backups or data, from the project's. Those elsewhere are left out.

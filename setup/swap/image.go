@@ -16,7 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/setup/composefile"
 )
 
-// family is what is known of an image. docs/guides/images.md has the same table for those who build by hand.
+// family is what is known of an image. docs/reference/images.md has the same table for those who build by hand.
 type family struct {
 	repository string
 	lines      []string // as in a Dockerfile; they make up for the image's entrypoint and CMD, which ours discards
@@ -35,7 +35,7 @@ const (
 	passesBy              // it finds neither name in /usr/local/sbin
 )
 
-const otherTool = "see docs/guides/migrate.md#migrate-from-another-cluster"
+const otherTool = "see docs/guides/layouts.md#migrate-from-another-cluster"
 
 // families are matched by the end of the name, which allows for mirrors.
 var families = []family{

@@ -50,7 +50,7 @@ func (n *inPlace) decide() error {
 	n.fills = cmp.Or(n.RestoreOrder, n.variables[restoreVariable], settings[restoreVariable], settings[followVariable], settings[followVariable+"_FILE"]) != ""
 	if n.fills && n.server.startsItself() {
 		return n.refuse(fmt.Errorf("it has an entrypoint or a command of its own, which may create an empty database before the data arrives.\n"+
-			"Until the data is there, remove that, and put what has to run before Postgres into %s (docs/guides/images.md)", prestartVariable))
+			"Until the data is there, remove that, and put what has to run before Postgres into %s (docs/reference/images.md)", prestartVariable))
 	}
 	return nil
 }

@@ -181,7 +181,7 @@ const prestartVariable = "PGQUORUM_PRESTART"
 
 // checkCopyable refuses a service that nodes cannot extend, with the program as their entrypoint.
 func (s server) checkCopyable() error {
-	const prestart = "put what has to run before Postgres into " + prestartVariable + " (docs/guides/images.md)"
+	const prestart = "put what has to run before Postgres into " + prestartVariable + " (docs/reference/images.md)"
 	switch {
 	case s.Uninheritable != nil:
 		return fmt.Errorf("the nodes cannot inherit from it, because %w", s.Uninheritable)

@@ -309,7 +309,7 @@ func TestNameOfOverride(t *testing.T) {
 
 // TestFamiliesAreThoseOfTheManual: the container tests try the manual's table.
 func TestFamiliesAreThoseOfTheManual(t *testing.T) {
-	page, err := os.ReadFile("../../docs/guides/images.md")
+	page, err := os.ReadFile("../../docs/reference/images.md")
 	must(t, err)
 	rows := regexp.MustCompile("(?m)^\\| (`.*) \\| (none|`.*`) \\|$").FindAllStringSubmatch(string(page), -1)
 	if len(rows) == 0 {

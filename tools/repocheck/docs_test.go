@@ -18,7 +18,7 @@ import (
 var (
 	mdLink    = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	mdTitle   = regexp.MustCompile(`(?m)^#+ (.+)$`)
-	pageNamed = regexp.MustCompile(`\b(docs/[a-z/-]+\.md)(?:#([a-z0-9_-]+)(%?))?`)
+	pageNamed = regexp.MustCompile(`\b(docs/[a-z/-]+\.md)(?:#([a-z0-9_-]+))?`)
 	noAnchor  = regexp.MustCompile(`[^\p{L}\p{N} _-]`)
 
 	ruleMade  = regexp.MustCompile(`(?m)(?:\*\*|^#+ )(\d+(?:\.\d+)*(?:\.[a-z])?)\b`)
@@ -96,7 +96,7 @@ func TestPagesNamedInCode(t *testing.T) {
 			continue
 		}
 		for _, m := range pageNamed.FindAllStringSubmatch(text, -1) {
-			if page, ok := all[m[1]]; !ok || m[2] != "" && m[3] == "" && !hasHeading(page, m[2]) {
+			if page, ok := all[m[1]]; !ok || m[2] != "" && !hasHeading(page, m[2]) {
 				t.Errorf("%s names %s, which does not exist", path, m[0])
 			}
 		}

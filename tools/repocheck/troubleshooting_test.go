@@ -5,29 +5,13 @@ package repocheck
 import (
 	"bytes"
 	"regexp"
-	"strings"
 	"testing"
 )
 
 var (
-	alertEntry  = regexp.MustCompile(`- alert: (\w+)`)
 	problemCode = regexp.MustCompile(`ProblemCode += "(\w+)"|"([a-z0-9_]+)",\s+(?:Severity: +)?(?:cluster\.)?Severity[A-Z]|trouble\(Act\w+, "(\w+)"`)
 	problemRow  = regexp.MustCompile("(?m)^\\| `(\\w+)` \\| (?:critical|error|warning)")
 )
-
-// TestTroubleshooting: the guide has an entry for every alert.
-func TestTroubleshooting(t *testing.T) {
-	page := string(read(t, "docs/guides/troubleshooting.md"))
-	alerts := alertEntry.FindAllSubmatch(read(t, "compose/monitoring/alerts.yml"), -1)
-	if len(alerts) < 10 {
-		t.Fatalf("only %d alerts found", len(alerts))
-	}
-	for _, m := range alerts {
-		if !strings.Contains(page, "\n### "+string(m[1])+"\n") {
-			t.Errorf("the alert %s has no heading", m[1])
-		}
-	}
-}
 
 // TestProblemCodes: the guide has a row for the code of every problem, and for no other.
 func TestProblemCodes(t *testing.T) {

@@ -59,7 +59,7 @@ func TestBadSettings(t *testing.T) {
 		{"missing configuration file", harness.MemberFlags("pg1", "pg1,pg2,pg3"), []string{"-c", "config_file=/etc/postgresql/postgresql.conf"},
 			"error: argument -c config_file=/etc/postgresql/postgresql.conf: /etc/postgresql/postgresql.conf cannot be read: no such file or directory\n" +
 				"  mount it, or build it into the image; if the base image's entrypoint writes it at each start, have PGQUORUM_PRESTART do that" +
-				" (docs/guides/images.md), because a member of a cluster does not run that entrypoint\n"},
+				" (docs/reference/images.md), because a member of a cluster does not run that entrypoint\n"},
 		{"failing command before the start", harness.MemberFlags("pg1", "pg1,pg2,pg3", "-e", "PGQUORUM_PRESTART=echo no storage type >&2; exit 3", "-v", harness.NewVolume(t)+":/var/lib/postgresql"), nil,
 			"no storage type\nerror: PGQUORUM_PRESTART=\"echo no storage type >&2; exit 3\": exit code 3\n" +
 				"  this command has to succeed before Postgres starts; see its output above\n"},

@@ -66,7 +66,7 @@ func rejoinDiverged(walGone bool) func(*harness.Cluster) {
 	}
 }
 
-// checkDiscardedRows follows docs/guides/disaster-recovery.md: any node reports what p discarded, and the rows can be
+// checkDiscardedRows follows docs/guides/troubleshooting.md#recover-discarded-transactions: any node reports what p discarded, and the rows can be
 // restored.
 func checkDiscardedRows(tc *harness.Cluster, p string, cloned bool) {
 	tc.T.Helper()

@@ -24,7 +24,7 @@ import (
 // family is a popular third-party image, represented by a stand-in from images/families.
 type family struct {
 	name       string // of the stand-in
-	row        string // of the table in docs/guides/images.md
+	row        string // of the table in docs/reference/images.md
 	user       string // the initial superuser; default: postgres
 	args       string // more settings, as the user of an extension gives them
 	hooks      bool   // the image has no init scripts, so some are mounted
@@ -76,7 +76,7 @@ var families = []family{
 // extraLines returns what the table of known images appends to the Dockerfile, each line after a newline.
 func (f family) extraLines(t *testing.T) (lines string) {
 	t.Helper()
-	for _, row := range harness.MarkedTable(t, "guides/images.md", "image-families") {
+	for _, row := range harness.MarkedTable(t, "reference/images.md", "image-families") {
 		if !strings.Contains(row[0], "`"+f.row+"`") {
 			continue
 		}
@@ -91,7 +91,7 @@ func (f family) extraLines(t *testing.T) (lines string) {
 	return ""
 }
 
-// build builds a family's image as docs/guides/images.md describes, and returns its name.
+// build builds a family's image as docs/reference/images.md describes, and returns its name.
 func (f family) build(t *testing.T) string {
 	t.Helper()
 	base, err := docker.Run(harness.Deadline(t, 10*time.Minute), nil, "images/families/build", f.name)
@@ -135,7 +135,7 @@ func (f family) buildOverride(t *testing.T, dir string) string {
 	return out.String()
 }
 
-// TestFamilies adds pgquorum to each family's image as docs/guides/images.md describes. Three nodes bootstrap, the image's
+// TestFamilies adds pgquorum to each family's image as docs/reference/images.md describes. Three nodes bootstrap, the image's
 // init scripts run once, and their objects and the user's still work after a failover.
 func TestFamilies(t *testing.T) {
 	needs.Declare(t, needs.Nightly)

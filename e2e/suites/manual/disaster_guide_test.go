@@ -12,7 +12,7 @@ import (
 	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
-// TestDisasterGuide types the commands of docs/guides/disaster-recovery.md in a swapped project, which loses two nodes for
+// TestDisasterGuide types the commands of docs/guides/troubleshooting.md#nodes-are-lost-for-good in a swapped project, which loses two nodes for
 // good. The suites membership and failover bring about lost and discarded commits; here those commands only have to get through db.
 func TestDisasterGuide(t *testing.T) {
 	needs.Declare(t, needs.Long)

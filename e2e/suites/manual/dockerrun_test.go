@@ -13,7 +13,7 @@ import (
 	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
-// TestDockerRun follows docs/guides/docker-run.md.
+// TestDockerRun follows docs/guides/layouts.md#docker-run.
 func TestDockerRun(t *testing.T) {
 	needs.Declare(t, needs.Nightly)
 	slot, p := harness.Reserve(t), harness.NewDocShell(t, nil)

@@ -13,7 +13,7 @@ import (
 	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
-// TestInspectVolume reads the data of a swapped project's dead standby, as docs/guides/disaster-recovery.md does.
+// TestInspectVolume reads the data of a swapped project's dead standby, as docs/guides/troubleshooting.md#inspect-an-old-volume does.
 func TestInspectVolume(t *testing.T) {
 	needs.Declare(t, needs.Long)
 	s := swappedShop(t, "")

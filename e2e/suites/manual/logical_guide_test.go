@@ -10,7 +10,7 @@ import (
 	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
-// TestLogicalGuide follows docs/guides/logical-replication.md in a swapped project.
+// TestLogicalGuide follows docs/guides/replicate.md#logical-replication in a swapped project.
 func TestLogicalGuide(t *testing.T) {
 	needs.Declare(t, needs.Long)
 	s := swappedShop(t, "")

@@ -128,7 +128,7 @@ func checkShortStartupLog(tc *harness.Cluster) {
 	}
 }
 
-// TestOneHost: the commands of docs/guides/one-host.md start a cluster and fail it over, with nothing but Docker and the image.
+// TestOneHost: the commands of docs/guides/layouts.md#one-machine start a cluster and fail it over, with nothing but Docker and the image.
 func TestOneHost(t *testing.T) {
 	env := append(harness.Reserve(t).PortEnv(), "PGQUORUM_IMAGE="+harness.Image())
 	p := harness.NewDocShell(t, env)

@@ -16,7 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
-// TestLostNodes follows docs/guides/disaster-recovery.md with two data nodes and a witness. First the only copy of the
+// TestLostNodes follows docs/guides/troubleshooting.md#nodes-are-lost-for-good with two data nodes and a witness. First the only copy of the
 // last commits is lost, then all nodes but a standby. Each time the old volumes return, and must stay inactive.
 func TestLostNodes(t *testing.T) {
 	needs.Declare(t, needs.Long)

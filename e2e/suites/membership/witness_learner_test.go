@@ -23,7 +23,7 @@ import (
 // witnessLimit is the memory of a witness, in kB.
 const witnessLimit = 30 << 10
 
-// startWithWitness starts two data nodes and a witness as docs/guides/install.md does, in a copy of the compose files.
+// startWithWitness starts two data nodes and a witness as docs/guides/layouts.md#a-witness does, in a copy of the compose files.
 func startWithWitness(t *testing.T) (*harness.Cluster, *harness.DocShell) {
 	t.Helper()
 	root := t.TempDir()
@@ -45,7 +45,7 @@ func writeThroughGateway(tc *harness.Cluster) {
 	tc.WaitForWrite()
 }
 
-// TestMembers follows docs/guides/install.md while clients write: of two data nodes and a witness, each is lost in
+// TestMembers follows docs/guides/layouts.md#a-witness while clients write: of two data nodes and a witness, each is lost in
 // turn.
 func TestMembers(t *testing.T) {
 	needs.Declare(t, needs.Long)

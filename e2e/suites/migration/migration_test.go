@@ -22,7 +22,7 @@ import (
 	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
-// origin is a kind of server that docs/guides/migrate.md migrates from.
+// origin is a kind of server that docs/guides/layouts.md migrates from.
 type origin struct {
 	name     string
 	stop     string // id of the block that stops it
@@ -51,7 +51,7 @@ var origins = []origin{
 	},
 }
 
-// TestMovingIn migrates from each origin as docs/guides/migrate.md describes, then rolls back to the official image.
+// TestMovingIn migrates from each origin as docs/guides/layouts.md describes, then rolls back to the official image.
 func TestMovingIn(t *testing.T) {
 	needs.Declare(t, needs.Nightly)
 	for _, o := range origins {

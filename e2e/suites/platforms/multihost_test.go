@@ -89,7 +89,7 @@ func (s *site) checkLoopbackNeedsPassword() {
 	}
 }
 
-// composeSite is the deployment of docs/guides/install.md: each host has a directory written by `pgquorum init`.
+// composeSite is the deployment of docs/guides/layouts.md#machines-of-its-own: each host has a directory written by `pgquorum init`.
 type composeSite struct {
 	*site
 	dir string // has the directories of all machines

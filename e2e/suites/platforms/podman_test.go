@@ -19,7 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
-// TestPodman follows the section Podman of docs/guides/install.md and the guide for one host, on a machine with systemd. The cluster
+// TestPodman follows docs/guides/layouts.md#podman and the guide for one host, on a machine with systemd. The cluster
 // returns after a crash of a node and after a reboot.
 func TestPodman(t *testing.T) {
 	needs.Declare(t, needs.Nightly, needs.Root)

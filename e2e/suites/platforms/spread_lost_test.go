@@ -15,7 +15,7 @@ import (
 	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
-// TestSpreadAllLost cuts the power of all three machines for good. A fourth brings the project back by docs/guides/lost-host.md,
+// TestSpreadAllLost cuts the power of all three machines for good. A fourth brings the project back by docs/guides/restore.md#bring-back-a-lost-host,
 // from what git has and the file with the key, and spreads it over two new ones.
 func TestSpreadAllLost(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root, needs.Alone)

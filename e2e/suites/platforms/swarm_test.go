@@ -36,7 +36,7 @@ func TestSwarm(t *testing.T) {
 	})
 }
 
-// onBothNetworks follows docs/guides/swarm.md on four hosts, and plays events.
+// onBothNetworks follows docs/guides/layouts.md#swarm on four hosts, and plays events.
 func onBothNetworks(t *testing.T, events func(*swarm) []event) {
 	for _, network := range []string{"host", "overlay"} {
 		t.Run(network, func(t *testing.T) {

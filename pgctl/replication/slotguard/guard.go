@@ -185,7 +185,7 @@ type Lost struct {
 	Unplaced []string // no slot is free for one, nor for a new slot of the consumer's
 }
 
-const guide = " (docs/guides/logical-replication.md#resynchronize-after-losing-a-slot)"
+const guide = " (docs/guides/replicate.md#resynchronize-after-losing-a-slot)"
 
 // Problems names the way on.
 func (l Lost) Problems() (list cluster.Problems) {

@@ -72,7 +72,7 @@ func ClassifyOnPrimary(have []Logical, version int) (keep, end, advice []string)
 func (s Logical) outlook(version int) string {
 	switch {
 	case !pgmajors.FailoverSlots.In(version):
-		return fmt.Sprintf("Postgres %d has no failover slots, %d has (docs/guides/logical-replication.md)", version, pgmajors.FailoverSlots.Since())
+		return fmt.Sprintf("Postgres %d has no failover slots, %d has (docs/guides/replicate.md#logical-replication)", version, pgmajors.FailoverSlots.Since())
 	case s.InSnapshot:
 		return "it becomes a failover slot when the first snapshot has been read"
 	}

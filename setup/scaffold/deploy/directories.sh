@@ -1,5 +1,5 @@
 # ---- The layout of `pgquorum init --hosts`. Each directory beside this script goes to the home directory of its machine, and has the
-# node pg and the gateway db. See docs/guides/install.md.
+# node pg and the gateway db. See docs/guides/layouts.md#machines-of-its-own.
 
 usage='usage: ./deploy [--timeout SECONDS] [--restart-gateways]
 SECONDS is how long to wait for each node (default 300). --restart-gateways also updates the gateways that could go on as they are.'

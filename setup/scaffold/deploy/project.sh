@@ -178,7 +178,7 @@ check_access_rules() {
 	done
 	# An interrupted first run has checked the rules before it stopped the server.
 	[ ! -f "$own/deployed" ] || fail "No node with data serves, so deploy cannot check the access rules for the new machine." \
-		"Start a majority of the old machines' nodes, or recover as in docs/guides/disaster-recovery.md, and deploy again."
+		"Start a majority of the old machines' nodes, or recover as in docs/guides/troubleshooting.md#loss-of-the-majority, and deploy again."
 }
 
 # is_newcomer NODE: --hosts has its address, and the last deploy had not.
