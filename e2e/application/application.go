@@ -46,13 +46,28 @@ func (app *Application) Start(ctx context.Context, machine string, config *pgx.C
 
 // Stop stops all instances.
 func (app *Application) Stop() {
-	for _, i := range app.running() {
-		i.Stop()
+	for _, i := range app.instances {
+		if !i.stopped {
+			i.Stop()
+		}
 	}
 }
 
+// running returns the instances that should get their work done.
 func (app *Application) running() []*Instance {
-	return slices.DeleteFunc(slices.Clone(app.instances), func(i *Instance) bool { return i.stopped })
+	return slices.DeleteFunc(slices.Clone(app.instances), func(i *Instance) bool { return i.stopped || i.cutOff })
+}
+
+// MakeLeader has the others abstain until this instance has worked as the leader.
+func (app *Application) MakeLeader(ctx context.Context, leader *Instance) error {
+	for _, i := range app.running() {
+		i.abstains.Store(i != leader)
+		defer i.abstains.Store(false)
+	}
+	now := time.Now()
+	return docker.Wait(ctx, leader.name+" to lead", func(context.Context) error {
+		return app.journal.checkSuccess(now, func(a attempt) bool { return a.instance == leader.name && a.work == Lead })
+	})
 }
 
 // AwaitWork waits until each instance has done all its steady work once more and has competed for the lock, and a leader has worked.
@@ -99,7 +114,10 @@ func (app *Application) Verdict(ctx context.Context) (Verdict, error) {
 	}
 	r.survivors = map[string]survivor{}
 	for _, i := range running {
-		r.survivors[i.name] = i.asSurvivor()
+		if !i.excused {
+			r.survivors[i.name] = i.asSurvivor()
+		}
+		i.excused = false
 	}
 	stored, err := readTables(ctx, running[0].config)
 	if err != nil {

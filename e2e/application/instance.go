@@ -8,6 +8,7 @@ import (
 	"maps"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -35,6 +36,10 @@ type Instance struct {
 	cancel  context.CancelFunc
 	workers sync.WaitGroup
 	stopped bool
+	cutOff  bool // its machine has no network, so nobody waits for it
+	excused bool // it has been cut off in this round
+
+	abstains atomic.Bool // it neither has the leader's lock nor asks for it
 
 	mu        sync.Mutex
 	heard     keys
@@ -104,6 +109,26 @@ func (i *Instance) Stop() {
 	i.stopped = true
 }
 
+// CutOff says that the instance's machine loses its network. The instance goes on trying. Its errors in this round do not count, but
+// its rows and its work as the leader do.
+func (i *Instance) CutOff() { i.cutOff, i.excused = true, true }
+
+// Reconnected ends CutOff.
+func (i *Instance) Reconnected() { i.cutOff = false }
+
+// HoldBusyRow leaves a transaction open that has locked the busy row, as a Sale does for a moment. Closing its session ends that.
+func (i *Instance) HoldBusyRow(ctx context.Context) (*pgx.Conn, error) {
+	session, err := pgx.ConnectConfig(ctx, i.config)
+	if err != nil {
+		return nil, fmt.Errorf("connect %s: %w", i.name, err)
+	}
+	if _, err := session.Exec(ctx, "BEGIN; UPDATE stock SET sold = sold"); err != nil {
+		session.Close(ctx)
+		return nil, fmt.Errorf("lock the busy row on %s: %w", i.name, err)
+	}
+	return session, nil
+}
+
 func every(ctx context.Context, pace time.Duration, step func()) {
 	ticker := time.NewTicker(pace)
 	defer ticker.Stop()
@@ -145,6 +170,10 @@ func (i *Instance) keepCompeting(ctx context.Context) {
 	every(ctx, leaderPace, func() {
 		ctx, cancel := context.WithTimeout(ctx, patience)
 		defer cancel()
+		if i.abstains.Load() {
+			c.resign(ctx)
+			return
+		}
 		a := i.journal.begin(i.name, Campaign)
 		err := c.step(ctx, a.key)
 		if c.term != 0 {

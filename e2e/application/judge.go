@@ -58,10 +58,25 @@ var Kinds = []Kind{Error, MissedNotification, SecondLeader, LostRow, LostUnlogge
 
 // Verdict is the judgement of a round.
 type Verdict struct {
-	Faults map[Kind][]error // has only the kinds that occurred. An Error wraps that of the driver
+	Faults map[Kind][]error // has only the kinds that occurred. Each Error is a Failure
 	// Pauses has the longest time without a success, on the instance that waited longest. That of Lead is the longest time without a leader.
 	Pauses map[Work]time.Duration
+	// FalseBelief is the longest time for which a former leader had no error yet, although the next one had the lock.
+	FalseBelief time.Duration
 }
+
+// Failure is an attempt of a surviving instance that has ended in an error.
+type Failure struct{ attempt }
+
+func (f Failure) Error() string {
+	return fmt.Sprintf("%s to %s, %s of %s: %v", clock(f.sent), clock(f.done), f.work, f.instance, f.err)
+}
+
+// Unwrap returns the driver's error.
+func (f Failure) Unwrap() error { return f.err }
+
+// Sent is when the attempt began.
+func (f Failure) Sent() time.Time { return f.sent }
 
 // String counts the faults of each kind. It shows the first few, and of errors the first few with each cause.
 func (v Verdict) String() string {
@@ -95,7 +110,7 @@ func (r round) judge() Verdict {
 	for _, work := range steadyWork {
 		pauses[work] = r.longestPause(work)
 	}
-	return Verdict{Faults: faults, Pauses: pauses}
+	return Verdict{Faults: faults, Pauses: pauses, FalseBelief: r.falseBelief()}
 }
 
 func (r round) successes(work Work) []attempt {
@@ -108,7 +123,7 @@ func (r round) failures() (found []error) {
 	for _, a := range r.attempts {
 		_, survived := r.survivors[a.instance]
 		if survived && a.err != nil {
-			found = append(found, fmt.Errorf("%s to %s, %s of %s: %w", clock(a.sent), clock(a.done), a.work, a.instance, a.err))
+			found = append(found, Failure{a})
 		}
 	}
 	return found
@@ -156,6 +171,26 @@ func (r round) secondLeaders() (found []error) {
 		}
 	}
 	return found
+}
+
+// falseBelief looks at the error that has ended each term, and at the first success of a later term.
+func (r round) falseBelief() (longest time.Duration) {
+	leads := r.successes(Lead)
+	for _, ending := range r.attempts {
+		if ending.work != Lead || ending.err == nil {
+			continue
+		}
+		lastOwn := -1
+		for i, a := range leads {
+			if a.term == ending.term {
+				lastOwn = i
+			}
+		}
+		if lastOwn >= 0 && lastOwn+1 < len(leads) {
+			longest = max(longest, ending.done.Sub(leads[lastOwn+1].done))
+		}
+	}
+	return longest
 }
 
 // lostRows includes the rows of earlier rounds, unless they were missing then already.

@@ -137,3 +137,15 @@ func TestVerdictShowsEveryCause(t *testing.T) {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
 }
+
+func TestFalseBelief(t *testing.T) {
+	for ended, want := range map[int]time.Duration{250: 0, 900: 590 * time.Millisecond} {
+		ending := lead("gone", 1, 200, ended)
+		ending.err = io.EOF
+		r := faultlessRound()
+		adding(lead("a", 2, 300, 310), lead("a", 2, 500, 510), ending)(&r)
+		if got := r.judge().FalseBelief; got != want {
+			t.Errorf("a term that ends at %d ms: a false belief of %s, want %s", ended, got, want)
+		}
+	}
+}

@@ -22,6 +22,8 @@ var limits = []struct {
 	{"membership", "TestMembers", map[string]time.Duration{"third-node-lost": time.Second, "primary-lost": 45 * time.Second}},
 	{"membership", "TestPairStops", map[string]time.Duration{"standby-stopped": time.Second, "primary-stopped": 3 * time.Second}},
 	{"membership", "TestReadReplica", map[string]time.Duration{"third-node-lost": time.Second}},
+	{"platforms", "TestLostMachine", lostMachineLimits},
+	{"platforms", "TestLostMachineWitness", lostMachineLimits},
 	{"storage", "TestStuck", map[string]time.Duration{"failover": 30 * time.Second}},
 	{"storage", "TestStuckDisks", map[string]time.Duration{"failover": 30 * time.Second}},
 	{"failover", "TestReplicationAccess", map[string]time.Duration{"impostor-terminated": 2 * time.Second}},
@@ -31,6 +33,8 @@ var limits = []struct {
 	{"failover", "TestConsumers", map[string]time.Duration{"redelivery-age": 4 * time.Second}},
 	{"failover", "TestConsumersOn17", map[string]time.Duration{"redelivery-age": 4 * time.Second}},
 }
+
+var lostMachineLimits = map[string]time.Duration{"commits": 5 * time.Second, "busy-row": 10 * time.Second, "leader": 10 * time.Second}
 
 // TestBenchLimits runs the tests that report times, and prints each time as a ratio of its limit.
 func TestBenchLimits(t *testing.T) {

@@ -71,7 +71,7 @@ func startSiteWith(t *testing.T, system, label string, images, spare []string) *
 	t.Helper()
 	name := harness.Reserve(t).Name
 	nextImage := "pgquorum:" + name
-	ctx := harness.Deadline(t, 30*time.Minute)
+	ctx := harness.Deadline(t, time.Hour)
 	_, err := docker.Command(ctx, "tag", harness.Image(), nextImage)
 	if err != nil {
 		t.Fatal(err)
