@@ -44,6 +44,11 @@ type loss struct {
 	results   *lossTable
 }
 
+// suspicion is how long after the loss of one primary a gateway blames that of the next on the statements (PROTOCOL 16.17.a).
+const suspicion = 30 * time.Second
+
+func (l loss) hasPrimary() bool { return l.victim == l.machineOf[l.before.Primary] }
+
 // byRole returns the primary's machine, a standby's, and the remaining one.
 func (p *judgedProject) byRole(status stack.Status) []string {
 	primary := p.machineOf[status.Primary]
@@ -57,6 +62,7 @@ func playLosses(t *testing.T, spreadBlock, thirdRole string, dataMachines ...str
 	results := &lossTable{}
 	defer func() { t.Logf("the longest pauses on the other machines, in seconds\n%s", results) }()
 
+	var lastFailover time.Time
 	run := func(name string, choose func(byRole []string) string, play func(loss)) {
 		t.Run(name, func(t *testing.T) {
 			l := loss{judgedProject: p.within(t), results: results}
@@ -69,14 +75,20 @@ func playLosses(t *testing.T, spreadBlock, thirdRole string, dataMachines ...str
 			l.before = l.redundantStatus(second)
 			l.victim = choose(l.byRole(l.before))
 			l.survivors = slices.DeleteFunc([]string{first, second, third}, func(machine string) bool { return machine == l.victim })
+			if l.hasPrimary() {
+				<-time.After(time.Until(lastFailover.Add(suspicion)))
+				defer func() { lastFailover = time.Now() }()
+			}
 			play(l)
 		})
 	}
 	for range harness.Rounds(t, 1) {
-		for i, role := range []string{"primary", "standby", thirdRole} {
-			choose := func(byRole []string) string { return byRole[i] }
-			run("power-"+role, choose, loss.cutPower)
-			run("network-"+role, choose, loss.cutNetwork)
+		roles := []string{"primary", "standby", thirdRole}
+		for i, role := range roles {
+			run("power-"+role, func(byRole []string) string { return byRole[i] }, loss.cutPower)
+		}
+		for i, role := range roles {
+			run("network-"+role, func(byRole []string) string { return byRole[i] }, loss.cutNetwork)
 		}
 		run("container-primary", func(byRole []string) string { return byRole[0] }, loss.killContainer)
 	}
@@ -179,7 +191,7 @@ func (l loss) judge(after stack.Status, silentSince time.Time) {
 	harness.ReportTime(l.t, "leader", verdict.Pauses[application.Lead])
 	l.results.add(l.t.Name(), l.lab.Address(l.victim), verdict)
 
-	if l.victim == l.machineOf[l.before.Primary] {
+	if l.hasPrimary() {
 		l.judgeFailover(verdict, silentSince)
 		return
 	}
