@@ -58,6 +58,7 @@ func (m *gatewayMachine) stall() {
 	tc := m.tc
 	leader, writer := m.connect(m.gateway, 5432), m.connect(m.gateway, 5432)
 	m.value(leader, "select pg_advisory_lock(10)")
+	m.awaitCatalog()
 	m.value(writer, "create temp table mine as select 1")
 	var nodes []docker.Container
 	for _, n := range tc.Nodes() {
@@ -85,6 +86,18 @@ func (m *gatewayMachine) stall() {
 	tc.Must(write.Close())
 	tc.Must(writer.Close(tc.Ctx))
 	m.value(m.elsewhere(), "select pg_advisory_lock(10)") // the gateway could not tell that stall from a cut
+}
+
+// awaitCatalog waits until the gateway knows the database's routines, before which any session may hold a lock. The sign is the probe
+// that it then appends to a write (PROTOCOL 17.7).
+func (m *gatewayMachine) awaitCatalog() {
+	writer, observer := m.connect(m.gateway, 5432), m.elsewhere()
+	m.tc.Must(docker.Wait(harness.Deadline(m.tc.T, time.Minute), "the gateway's catalog", func(context.Context) error {
+		m.value(writer, "update stock set n = n")
+		probes := m.value(observer, "select count(*) from pg_stat_activity where query ~ '^update stock set n = n.'")
+		return harness.ErrorIf(probes == "0", "the write has no probe")
+	}))
+	m.tc.Must(writer.Close(m.tc.Ctx))
 }
 
 func (m *gatewayMachine) cutOff() {
