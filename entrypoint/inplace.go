@@ -34,7 +34,8 @@ type placedVolume struct {
 	env, args []string
 	asked     volume.Request
 	layout    volume.Layout
-	fills     bool // a restore or a standby cluster is ordered
+	fills     bool           // a restore or a standby cluster is ordered
+	found     volume.Fitness // at the time of findVolume
 }
 
 // findVolume reads an order without parsing it: one with a mistake must keep initdb out too.
@@ -45,17 +46,17 @@ func findVolume(env []string) placedVolume {
 	order, err := restoreorder.Order(setting("PGQUORUM_RESTORE_ONCE")).Target()
 	v := placedVolume{env: env, fills: err != nil || order+setting("PGQUORUM_RESTORE")+setting("PGQUORUM_FOLLOW") != ""}
 	v.asked, _ = volumeRequest(env, config.Lookup(env, "PGDATA"))
-	facts, _ := inspectVolume(v.asked) // fitness meets the same error
+	facts, err := inspectVolume(v.asked)
 	v.layout = volume.FindLayout(v.asked, facts)
+	v.found = v.fitness(facts, err)
 	return v
 }
 
-// fitness judges the volume as it is now.
-func (v placedVolume) fitness() volume.Fitness {
+// fitness judges the result of inspectVolume.
+func (v placedVolume) fitness(facts volume.Facts, err error) volume.Fitness {
 	if !filepath.IsAbs(v.asked.DataDir) {
 		return volume.Fitness{NoNode: "PGDATA is not set to an absolute path: set it to the data directory", Script: true}
 	}
-	facts, err := inspectVolume(v.asked)
 	if err == nil {
 		return v.layout.FitnessInPlace(v.asked, facts, v.fills)
 	}
@@ -70,7 +71,7 @@ func (v placedVolume) fitness() volume.Fitness {
 func (v placedVolume) Postmaster() int { return pgctl.RunningPostmaster(v.layout.DataDir) }
 
 // NoPlain implements guardian.Volume.
-func (v placedVolume) NoPlain() string { return v.fitness().NoPlain }
+func (v placedVolume) NoPlain() string { return v.fitness(inspectVolume(v.asked)).NoPlain }
 
 // Refound implements guardian.Volume.
 func (v placedVolume) Refound() error { return departure.Forget(v.layout.StateDir) }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 
@@ -91,14 +92,20 @@ var (
 )
 
 func (m *member) prepareInPlace(ctx context.Context, v placedVolume) (err error) {
-	if why := v.fitness().NoNode; why != "" {
+	if why := v.found.NoNode; why != "" {
 		return errors.New(why)
 	}
 	m.dataDir, m.stateDir = v.layout.DataDir, v.layout.StateDir
 	if m.binDir, err = binDir(m.in.env); err != nil {
 		return err
 	}
-	for _, step := range []func() error{m.readRestoreOrder, func() error { return m.checkMajor(ctx) }, m.chooseSocketDir} {
+	checkMajor := func() error {
+		if major, err := strconv.Atoi(v.asked.Major); err == nil { // a second question would delay the start
+			return m.takeMajor(major)
+		}
+		return m.checkMajor(ctx) // it tells why the first has failed
+	}
+	for _, step := range []func() error{m.readRestoreOrder, checkMajor, m.chooseSocketDir} {
 		if err := step(); err != nil {
 			return err
 		}

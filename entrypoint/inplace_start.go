@@ -70,7 +70,7 @@ func startInPlace(ctx context.Context, args []string, in invocation) int {
 	v := findVolume(in.env)
 	in.env = withPGDATA(in.env, v.layout.DataDir)
 	script, err := findEntrypoint(in.env)
-	mayRunScript := err == nil && v.fitness().Script
+	mayRunScript := err == nil && v.found.Script
 	isSubstitute := len(script.args) > 0 // the image has no script, so this process does its work
 	stopped, err := untilStop(ctx, caught, func(ctx context.Context) (err error) {
 		if in.env, err = prepareAsRoot(ctx, in); err != nil || !mayRunScript || !isSubstitute {

@@ -139,10 +139,15 @@ func (m *member) checkMajor(ctx context.Context) error {
 		return err
 	}
 	major, err := kit.ParseMajor(out)
-	if err == nil {
-		err = pgmajors.Check(major)
-	}
 	if err != nil {
+		return fmt.Errorf("%w: %w", errEnvironment, err)
+	}
+	return m.takeMajor(major)
+}
+
+// takeMajor is checkMajor for a version that is known.
+func (m *member) takeMajor(major int) error {
+	if err := pgmajors.Check(major); err != nil {
 		return fmt.Errorf("%w: %w", errEnvironment, err)
 	}
 	m.major = major

@@ -3,6 +3,7 @@
 package volume
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -236,20 +237,28 @@ func (f *Facts) resolve(path string) {
 	if path == "" {
 		return
 	}
-	real, rest := path, ""
-	for {
-		to, err := filepath.EvalSymlinks(real)
-		if err == nil {
-			if to = filepath.Join(to, rest); to != path {
-				f.Real[path] = to
-			}
-			return
-		}
-		if real == filepath.Dir(real) {
-			return
-		}
-		real, rest = filepath.Dir(real), filepath.Join(filepath.Base(real), rest)
+	if to := f.followLinks(filepath.Clean(path)); to != path {
+		f.Real[path] = to
 	}
+}
+
+// followLinks looks at each directory once, because the paths of an inspection share most of theirs. A link that leads
+// nowhere stays as it is.
+func (f *Facts) followLinks(path string) string {
+	parent := filepath.Dir(path)
+	if to, known := f.followed[path]; known || parent == path {
+		return cmp.Or(to, path)
+	}
+	to := filepath.Join(f.followLinks(parent), filepath.Base(path))
+	if info, err := os.Lstat(to); err == nil && info.Mode()&fs.ModeSymlink != 0 {
+		target, _ := filepath.EvalSymlinks(to)
+		to = cmp.Or(target, to)
+	}
+	if f.followed == nil {
+		f.followed = map[string]string{}
+	}
+	f.followed[path] = to
+	return to
 }
 
 // inspectDataDir describes a directory. found reports whether it is a data directory.

@@ -148,3 +148,27 @@ func TestWitnessDataDir(t *testing.T) {
 		t.Errorf("got %q, %v, want %s", data, err, want)
 	}
 }
+
+// TestResolve: links are followed as far as the path exists, also through a directory that was looked at before.
+func TestResolve(t *testing.T) {
+	root, err := filepath.EvalSymlinks(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	at := func(name string) string { return root + "/" + name }
+	for _, err := range []error{
+		os.MkdirAll(at("real/data"), 0o700), os.Symlink("real", at("link")), os.Symlink("../link/data", at("real/again")), os.Symlink("gone", at("real/dangling")),
+	} {
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	f := Facts{Real: map[string]string{}}
+	for path, want := range map[string]string{
+		"real/data": "real/data", "link/data/": "real/data", "link/new/deep": "real/new/deep", "link/again/new": "real/data/new", "link/dangling/x": "real/dangling/x",
+	} {
+		if f.resolve(at(path)); f.realPath(at(path)) != at(want) {
+			t.Errorf("%s leads to %s, want %s", path, f.realPath(at(path)), want)
+		}
+	}
+}

@@ -59,6 +59,8 @@ type Facts struct {
 	Same   map[string]string   // aliases of the directories in Data, and their paths there
 	Placed []Placed            // the states of nodes in place
 
+	followed map[string]string // the results of followLinks
+
 	// Only for Request.Replaces.
 	guarded map[string]bool     // directories whose data has moved into a cluster
 	entries map[string][]string // the paths in the directory that it names

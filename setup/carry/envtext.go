@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/pgquorum/pgquorum/setup/composefile"
 	"github.com/pgquorum/pgquorum/setup/composetext"
@@ -25,15 +26,17 @@ type statement struct {
 }
 
 var (
-	statementPattern = regexp.MustCompile(`(?m)^([ \t]*(?:export[ \t]+)?([\pL\pN_.\[\]-]+)[ \t]*` +
-		`([=:][ \t]*(?:"(?:\\(?s:.)|[^"\\])*"|'(?:\\(?s:.)|[^'\\])*')|.*).*\n?)`)
+	statementPattern = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?m)^([ \t]*(?:export[ \t]+)?([\pL\pN_.\[\]-]+)[ \t]*` +
+			`([=:][ \t]*(?:"(?:\\(?s:.)|[^"\\])*"|'(?:\\(?s:.)|[^'\\])*')|.*).*\n?)`)
+	})
 	// plainValueComment does not match after a quote, since a quoted value may have a # of its own.
 	plainValueComment = regexp.MustCompile(`^([=:][ \t]*(?:[^"' \t].*?)??) #.*`)
 )
 
 func parseEnv(text string) envText {
 	parsed := envText{text: text}
-	for _, at := range statementPattern.FindAllStringSubmatchIndex(text, -1) {
+	for _, at := range statementPattern().FindAllStringSubmatchIndex(text, -1) {
 		value := strings.TrimSpace(plainValueComment.ReplaceAllString(text[at[6]:at[7]], "$1"))
 		parsed.statements = append(parsed.statements, statement{name: text[at[4]:at[5]], value: value, start: at[2], end: at[3]})
 	}

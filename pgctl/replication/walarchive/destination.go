@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 
 	"github.com/pgquorum/pgquorum/internal/shellword"
 )
@@ -32,28 +33,36 @@ type destination struct {
 }
 
 var (
-	copyCommand  = regexp.MustCompile(`^(?:test ! -[fe] \S+ && |\[ ! -[fe] \S+ \] && )?(?:/usr)?(?:/bin/)?cp(?: -[afp]+)* %p (\S+)(?: && mv (\S+) (\S+))?(?: && sync(?: [^\s;&|]+)*)?$`)
-	guardCommand = regexp.MustCompile(`^(?:test ! (-[fe] [^\s;&|]*%f[^\s;&|]*)|\[ ! (-[fe] [^\s;&|]*%f[^\s;&|]*) \]) && `)
-	plainPath    = regexp.MustCompile(`^/[\pL\pN_/.@+:,=-]*$`)
-	pgBackRest   = regexp.MustCompile(`^(?:\S*/)?pgbackrest(?: --[^\s;&|<>]+)* archive-push(?: --[^\s;&|<>]+)* "?%p"?(?: --[^\s;&|<>]+)*$`)
+	copyCommand = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^(?:test ! -[fe] \S+ && |\[ ! -[fe] \S+ \] && )?(?:/usr)?(?:/bin/)?cp(?: -[afp]+)* %p (\S+)(?: && mv (\S+) (\S+))?(?: && sync(?: [^\s;&|]+)*)?$`)
+	})
+	guardCommand = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^(?:test ! (-[fe] [^\s;&|]*%f[^\s;&|]*)|\[ ! (-[fe] [^\s;&|]*%f[^\s;&|]*) \]) && `)
+	})
+	plainPath = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^/[\pL\pN_/.@+:,=-]*$`)
+	})
+	pgBackRest = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^(?:\S*/)?pgbackrest(?: --[^\s;&|<>]+)* archive-push(?: --[^\s;&|<>]+)* "?%p"?(?: --[^\s;&|<>]+)*$`)
+	})
 )
 
 // destinationOf recognises pgBackRest, the cp command of the Postgres manual with its variants, and any command that
 // begins with the same test guard.
 func destinationOf(command string) destination {
 	command = strings.Join(strings.Fields(command), " ")
-	if pgBackRest.MatchString(command) {
+	if pgBackRest().MatchString(command) {
 		get := strings.NewReplacer(" --archive-async", "", " archive-push", " archive-get", `"%p"`, "%f %p", "%p",
 			"%f %p").Replace(command)
 		return destination{existsCommand: get + " --no-archive-async", slow: true}
 	}
-	if m := copyCommand.FindStringSubmatch(strings.NewReplacer(`"`, "", "'", "").Replace(command)); m != nil &&
+	if m := copyCommand().FindStringSubmatch(strings.NewReplacer(`"`, "", "'", "").Replace(command)); m != nil &&
 		(m[2] == "" || m[2] == m[1]) {
-		if dir := strings.TrimSuffix(cmp.Or(m[3], m[1]), "/%f"); plainPath.MatchString(dir) {
+		if dir := strings.TrimSuffix(cmp.Or(m[3], m[1]), "/%f"); plainPath().MatchString(dir) {
 			return destination{dir: dir}
 		}
 	}
-	if m := guardCommand.FindStringSubmatch(command); m != nil {
+	if m := guardCommand().FindStringSubmatch(command); m != nil {
 		return destination{existsCommand: "test " + m[1] + m[2]}
 	}
 	return destination{}
