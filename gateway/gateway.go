@@ -118,6 +118,7 @@ type Gateway struct {
 	mockSecret      [32]byte                      // for mock authentication of unknown roles
 	orphans         map[cluster.NodeName][]orphan // abandoned backends, to be cancelled
 	pendingLookups  map[uint64]pendingLookup      // questions to nodes, by ticket
+	earlyLookups    chan struct{}                 // has an element for each that lookupEarly has begun
 	lastTicket      uint64
 	primaryDraining atomic.Bool // the primary waits for open transactions to finish
 
@@ -157,6 +158,7 @@ func New(opt Options) *Gateway {
 	g.orphans, g.relayedCancels = map[cluster.NodeName][]orphan{}, map[string]chan struct{}{}
 	g.clientSockets, g.movers.sessions = newClientSockets(), map[*clientSession]bool{}
 	g.holderID, g.leases = lease.HolderID(mathrand.Uint64()), map[cluster.NodeName]*heldLease{}
+	g.earlyLookups = make(chan struct{}, maxEarlyLookups)
 	g.m.maxLag = opt.MaxLag
 	g.m.SetStandingSpares(opt.Spares)
 	g.spares = spareKeeper{g: g, sets: map[cluster.NodeName]*spareSet{}, times: defaultSpareTimes}

@@ -265,15 +265,8 @@ func (g *Gateway) dropCertificate() {
 // authenticate performs a client's first login. The role's SCRAM verifier, or a mock one if it has none, is fetched while
 // the server does its handshake and chooses the method.
 func (g *Gateway) authenticate(ctx context.Context, c *pgsession.Client, server net.Conn) (*pgsession.Server, error) {
-	lookupCtx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	user := c.Parameter("user")
-	lookup := sync.OnceValues(func() (LoginInfo, error) {
-		return g.lookupLogin(lookupCtx, user[:min(len(user), pgsession.NameMax)]) // Postgres truncates names too
-	})
-	if user != "" { // that would ask for a certificate, and the server refuses such a client
-		go func() { _, _ = lookup() }()
-	}
+	lookup := g.lookupEarly(ctx, user)
 	return c.Authenticate(ctx, server, func(string) (pgsession.Verifier, error) {
 		a, err := lookup()
 		if err != nil {
@@ -281,6 +274,30 @@ func (g *Gateway) authenticate(ctx context.Context, c *pgsession.Client, server 
 		}
 		return g.verifierIn(a, user)
 	})
+}
+
+// maxEarlyLookups leaves most of a node's lookups to those who wait for one. A login that needs no verifier ends
+// before its lookup does, so the limit on concurrent logins does not bound them.
+const maxEarlyLookups = maxLookups / 8
+
+// lookupEarly returns a function that yields a role's credentials. Their lookup begins now if there is room, and else at
+// the first call.
+func (g *Gateway) lookupEarly(ctx context.Context, user string) func() (LoginInfo, error) {
+	lookup := sync.OnceValues(func() (LoginInfo, error) {
+		return g.lookupLogin(ctx, user[:min(len(user), pgsession.NameMax)]) // Postgres truncates names too
+	})
+	if user == "" { // that would ask for a certificate, and the server refuses such a client
+		return lookup
+	}
+	select {
+	case g.earlyLookups <- struct{}{}:
+		go func() {
+			defer func() { <-g.earlyLookups }()
+			_, _ = lookup()
+		}()
+	default:
+	}
+	return lookup
 }
 
 func (g *Gateway) verifierIn(a LoginInfo, user string) (pgsession.Verifier, error) {

@@ -98,3 +98,31 @@ func TestSlowLoginLookup(t *testing.T) {
 		t.Errorf("%+v, %v", got, err)
 	}
 }
+
+// TestUnneededLookups: logins that need no verifier, as by trust, cannot use up the lookups of a slow node.
+func TestUnneededLookups(t *testing.T) {
+	l := newSessionLab(t, testTimeout, answerQueries, answerQueries)
+	seen, _ := l.a.server.Login(t.Context(), "")
+	l.login() // the gateway is linked, and has the certificate
+	hanging := make(chan struct{}, 2*maxLookups)
+	l.a.setLogin(func(_ context.Context, user string) (LoginInfo, error) {
+		if user == "trusted" {
+			hanging <- struct{}{}
+			<-t.Context().Done()
+		}
+		return seen, nil
+	})
+	l.b.setLogin(func(context.Context, string) (LoginInfo, error) { return LoginInfo{}, errors.New("not running") })
+	for range 2 * maxLookups {
+		l.g.lookupEarly(t.Context(), "trusted")
+	}
+	for range maxEarlyLookups - 1 { // the first login may not have left its place yet
+		<-hanging
+	}
+	l.login()
+	l.g.mu.Lock()
+	defer l.g.mu.Unlock()
+	if pending := len(l.g.pendingLookups); pending > 2*maxEarlyLookups {
+		t.Errorf("%d lookups are under way", pending)
+	}
+}
