@@ -4,6 +4,7 @@ package node
 
 import (
 	"context"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -28,11 +29,18 @@ func (n *node) backupComponents() []component {
 		return nil
 	}
 	list := []component{{"backup settings", infallible(n.reportBackupSettings)}}
-	if n.opt.Config.Backup != "" {
-		n.backups.Store(n.server.backupSupervisor())
-		list = append(list, component{"backups", infallible(n.backups.Load().Run)})
+	if n.opt.Config.Backup == "" {
+		return append(list, component{"restore test", infallible(n.dropRestoreTest)})
 	}
-	return list
+	n.backups.Store(n.server.backupSupervisor())
+	return append(list, component{"backups", infallible(n.backups.Load().Run)})
+}
+
+// dropRestoreTest deletes the copy that a stop has left during a restore test. With backups, their process does that.
+func (n *node) dropRestoreTest(context.Context) {
+	if err := os.RemoveAll(archive.TrialDir(n.opt.Postgres.StateDir)); err != nil {
+		n.log.Warn("could not delete the data of an interrupted restore test", "err", err)
+	}
 }
 
 func (n *node) reportBackupSettings(ctx context.Context) {

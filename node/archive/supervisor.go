@@ -190,6 +190,9 @@ func (k *Supervisor) finalArchiveTimeout() time.Duration {
 	return max(finalArchiveTimeout, k.Config.StopTimeout)
 }
 
+// TrialDir is where a restore test has its copy of the data.
+func TrialDir(stateDir string) string { return filepath.Join(stateDir, "trial") }
+
 // spawn starts a child, and returns its control socket.
 func (k *Supervisor) spawn() (*proc.Child, *os.File, error) {
 	program, err := os.Executable()
@@ -200,7 +203,7 @@ func (k *Supervisor) spawn() (*proc.Child, *os.File, error) {
 	ours, theirs, err := subprocess.ControlPair(childConfig{
 		Address: cfg.Backup, Credentials: k.currentCredentials(), Keep: cfg.BackupKeep, Cluster: cfg.Cluster,
 		Node:    string(pg.Node),
-		DataDir: pg.DataDir, TrialDir: filepath.Join(pg.StateDir, "trial"),
+		DataDir: pg.DataDir, TrialDir: TrialDir(pg.StateDir),
 		CopyFile: filepath.Join(pg.StateDir, "backups-refused"), Program: program,
 		VolumeFile: filepath.Join(pg.StateDir, datadir.BirthFile), NoTrial: !cfg.BackupTrial, StoreFile: k.StoreFile,
 		KeepMonthly: cfg.BackupKeepMonthly, KeepEarlier: cfg.BackupKeepEarlier, OnChange: cfg.BackupSchedule == "change",
