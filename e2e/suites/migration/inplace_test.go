@@ -148,6 +148,7 @@ func TestInPlaceUpgrade(t *testing.T) {
 	needs.Declare(t, needs.Long)
 	s := newShopInPlace(t, "15")
 	const version = "select current_setting('server_version_num')::int / 10000"
+	s.Sh(s.exec("pgquorum kit")) // no stop waits for the node's own copy (PROTOCOL 20.1)
 	s.Sh("docker tag " + harness.OfficialImage(t, "18") + " localhost/library/postgres:18; sed -i '0,/postgres:15/s//postgres:18/' compose.yml; docker compose up -d")
 	s.work("with the new tag")
 	s.expect(asApp(version), "15")

@@ -23,7 +23,7 @@ type onlyNode struct {
 }
 
 // TestUpgradeOfOneNode takes the only node from Postgres 17 to 18, with a tablespace, a logical slot and backups
-// (PROTOCOL 20.15). The image changes as soon as the node serves (20.1).
+// (PROTOCOL 20.15).
 func TestUpgradeOfOneNode(t *testing.T) {
 	needs.Declare(t, needs.Long)
 	n := &onlyNode{t: t, flags: harness.MemberFlags("pg1", "pg1", "-p", "127.0.0.1::5432", "-e", "POSTGRES_PASSWORD="+harness.Password,
@@ -32,6 +32,7 @@ func TestUpgradeOfOneNode(t *testing.T) {
 		n.flags = append(n.flags, "-e", name+"="+value)
 	}
 	n.start("17")
+	n.run("pgquorum kit") // no stop waits for the node's own copy (PROTOCOL 20.1)
 	n.stop()
 	n.start("18")
 	n.run(`chown postgres /space /small; sql "CREATE TABLESPACE space LOCATION '/space'"
