@@ -15,6 +15,7 @@ const dataMount = "volumes: ['./db:/var/lib/postgresql/data']"
 
 func TestChoiceOfService(t *testing.T) {
 	const profiles = "db: {image: 'postgres:17', profiles: [sql], " + dataMount + "}, search: {image: 'pgvector/pgvector:pg17', profiles: [vectors, all], " + dataMount + "}"
+	const sidecar = "a: {image: volume-backup, " + dataMount + "}, " // three nodes refuse an entrypoint, and name the service
 	for _, c := range []struct{ services, env, want string }{
 		{profiles, "COMPOSE_PROFILES=sql", "pgquorum-db/"},
 		{profiles, "COMPOSE_PROFILES='web, all'", "pgquorum-search/"},
@@ -24,6 +25,12 @@ func TestChoiceOfService(t *testing.T) {
 		{"a: {image: busybox, " + dataMount + "}, db: {image: 'postgres:17', " + dataMount + "}", "", "pgquorum-db/"},
 		{"a: {image: busybox, " + dataMount + "}, db: {image: mine, environment: [POSTGRES_PASSWORD=x], " + dataMount + "}", "", "pgquorum-db/"},
 		{"a: {image: 'postgres:17', " + dataMount + "}, db: {image: mine, environment: [POSTGRES_PASSWORD=x], " + dataMount + "}", "", "both a and db"},
+		{sidecar + "db: {image: 'postgres:17', entrypoint: /start.sh, " + dataMount + "}", "", `service "db"`},
+		{sidecar + "db: {image: 'postgres:17', command: sh -c 'exec docker-entrypoint.sh postgres', " + dataMount + "}", "", `service "db"`},
+		{sidecar + "db: {image: mine, entrypoint: /start.sh, environment: [POSTGRES_PASSWORD=x], " + dataMount + "}", "", `service "db"`},
+		{"a: {image: postgres-backup, " + dataMount + "}, db: {image: 'postgres:17', entrypoint: /start.sh, " + dataMount + "}", "", "both a and db"},
+		{"a: {image: 'postgres:17', entrypoint: /backup.sh, " + dataMount + "}, db: {image: 'postgres:17', " + dataMount + "}", "", "pgquorum-db/"},
+		{"a: {image: 'postgres:17', command: tar c ., " + dataMount + "}, db: {image: mine, " + dataMount + "}", "", "pgquorum-db/"},
 	} {
 		if said := (directory{"compose.yml": "services: {" + c.services + "}", ".env": c.env}).said("compose.yml"); !strings.Contains(said, c.want) {
 			t.Errorf("%s with %s: want %q in\n%s", c.services, c.env, c.want, said)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -39,15 +40,17 @@ type server struct {
 // findServer returns the named service, or else the one that is most like a Postgres server.
 func findServer(p composefile.Project, name string, read composefile.ReadFile) (server, error) {
 	names := slices.Sorted(maps.Keys(p.Services))
-	var best []server
+	var all, best []server
 	var bestRank int
 	var unreadable error
 	for _, n := range names {
-		s := server{Service: p.Services[n], image: imageOf(p.Services[n], read)}
-		rank := s.likeness(p)
+		all = append(all, server{Service: p.Services[n], image: imageOf(p.Services[n], read)})
+	}
+	for _, s := range all {
+		rank := s.likeness(p, all)
 		unreadable = cmp.Or(unreadable, s.Unreadable)
 		switch {
-		case n == name:
+		case s.Name == name:
 			return s, nil
 		case rank > bestRank:
 			best, bestRank = []server{s}, rank
@@ -72,22 +75,47 @@ func findServer(p composefile.Project, name string, read composefile.ReadFile) (
 
 // likeness ranks services. The image alone says little, because jobs use it for its clients. The data alone does not
 // decide either, because data containers and backup jobs mount it too.
-func (s server) likeness(p composefile.Project) (rank int) {
-	hasData := slices.ContainsFunc(s.Mounts, func(m composefile.Mount) bool {
-		holdsDataDir := config.Inside(cmp.Or(s.Environment()["PGDATA"].Value, s.image.dataDir, legacyDataDir), m.Path())
-		return !m.ReadOnly && (holdsDataDir || config.Inside(m.Path(), volumeRoot))
-	})
+func (s server) likeness(p composefile.Project, all []server) (rank int) {
+	hasData := len(s.dataSources()) > 0
 	if !hasData && s.image.repository == "" {
 		return 0
 	}
+	// A sidecar usually has no command, and so looks as if it started Postgres.
+	startsPlainly := s.startsPostgres() && (len(s.Entrypoint) == 0 || s.startsProgram()) && !slices.ContainsFunc(all, s.mayBeSidecarOf)
 	// Each sign outweighs all later ones together.
-	for _, sign := range []bool{hasData, s.startsPostgres() && (len(s.Entrypoint) == 0 || s.startsProgram()), s.mentionsPostgres(), p.Starts(s.Service)} {
+	for _, sign := range []bool{hasData, startsPlainly, s.startsPostgres() || s.mayWrapPostgres(), s.mentionsPostgres(), p.Starts(s.Service)} {
 		rank *= 2
 		if sign {
 			rank++
 		}
 	}
 	return rank
+}
+
+// dataSources returns those of its writable mounts that may hold a database.
+func (s server) dataSources() (sources []string) {
+	for _, m := range s.Mounts {
+		holdsDataDir := config.Inside(cmp.Or(s.Environment()["PGDATA"].Value, s.image.dataDir, legacyDataDir), m.Path())
+		if !m.ReadOnly && (holdsDataDir || config.Inside(m.Path(), volumeRoot)) {
+			sources = append(sources, m.Source)
+		}
+	}
+	return sources
+}
+
+// mayBeSidecarOf reports whether another service on the same data may start Postgres in its own way, and says more clearly that it has one.
+func (s server) mayBeSidecarOf(other server) bool {
+	sharesData := slices.ContainsFunc(s.dataSources(), func(source string) bool { return source != "" && slices.Contains(other.dataSources(), source) })
+	isClearer := s.image.repository == "" && (other.image.repository != "" || (other.mentionsPostgres() && !s.mentionsPostgres()))
+	return sharesData && isClearer && other.mayWrapPostgres()
+}
+
+// mayWrapPostgres reports whether an entrypoint of the service's own, or its shell command, may end in the server.
+func (s server) mayWrapPostgres() bool {
+	if len(s.Entrypoint) > 0 && s.startsPostgres() {
+		return true
+	}
+	return regexp.MustCompile(`docker-entrypoint\.sh|\bexec (\S+ postgres )?postgres\b`).MatchString(strings.Join(slices.Concat(s.Entrypoint, s.Command), " "))
 }
 
 // mentionsPostgres reports whether the image or a variable is one of Postgres. An image that is built may be anything.
