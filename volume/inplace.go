@@ -92,6 +92,9 @@ func (l Layout) fitnessWithoutData(f Facts, hasState, fills bool) Fitness {
 	case len(f.Data) > 0:
 		why := empty + ", but " + describeData(f.Data) + ": set PGDATA to that, or move it away"
 		return Fitness{NoNode: why, NoPlain: why}
+	case fills && f.missesLegacyMount(l.DataDir):
+		why := l.DataDir + " " + f.mountOf(l.DataDir).ephemeralReason() + ", so it gets no data: set PGDATA to " + legacyVolumeRoot + ", where your volume is"
+		return Fitness{NoNode: why, NoPlain: why}
 	case fills:
 		return Fitness{NoPlain: empty + " yet"}
 	case hasState:
@@ -99,4 +102,10 @@ func (l Layout) fitnessWithoutData(f Facts, hasState, fills bool) Fitness {
 		return Fitness{NoNode: why, NoPlain: why}
 	}
 	return Fitness{NoNode: empty, Script: true}
+}
+
+// missesLegacyMount reports whether the user's volume is mounted as for version 17, and a later image has its data beside that.
+func (f Facts) missesLegacyMount(dataDir string) bool {
+	legacy := findMount(f.Mounts, legacyVolumeRoot)
+	return legacy.Point == legacyVolumeRoot && legacy.ephemeralReason() == "" && f.mountOf(dataDir).ephemeralReason() != ""
 }

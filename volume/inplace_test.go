@@ -3,6 +3,7 @@
 package volume
 
 import (
+	"cmp"
 	"strings"
 	"testing"
 
@@ -14,12 +15,15 @@ func TestFitnessInPlace(t *testing.T) {
 	const old = lib + "/data"
 	for _, c := range []struct {
 		name, data, placed, member, kit string
+		mounts                          string
 		exchanges, fills, standby       bool
 		dir, runs                       string
 	}{
 		{name: "a first swap", data: d17 + "=17", runs: "script node plain"},
 		{name: "a new volume", runs: "script plain"},
 		{name: "a restore", fills: true, runs: "node"},
+		{name: "a restore beside the user's volume", mounts: oldLine, fills: true},
+		{name: "a restore without a volume of the user's", mounts: noLine, fills: true, runs: "node"},
 		{name: "an order that has been carried out", data: d17 + "=17", placed: d17, fills: true, runs: "script node plain"},
 		{name: "an unfinished restore", placed: d17, exchanges: true, runs: "node"},
 		{name: "half an exchange", data: d17 + "=17", placed: d17, exchanges: true, standby: true, runs: "script node"},
@@ -34,7 +38,7 @@ func TestFitnessInPlace(t *testing.T) {
 		{name: "a member's volume", data: d17 + "=17", member: lib + "/pgquorum"},
 		{name: "a grown volume", data: lib + "/pgquorum-cluster/data=17", member: lib + "/pgquorum-cluster/pgquorum"},
 	} {
-		a, f := Request{DataDir: d17, Major: "17", InPlace: true}, factsOf(newLine, c.data, c.member)
+		a, f := Request{DataDir: d17, Major: "17", InPlace: true}, factsOf(cmp.Or(c.mounts, newLine), c.data, c.member)
 		if c.placed != "" {
 			f.Placed, f.Kits = []Placed{{c.placed, c.exchanges}}, map[string][]string{datadir.StateInPlace(c.placed): {c.kit}}
 		}
