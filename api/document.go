@@ -80,7 +80,7 @@ func describeCluster(v *view.View) status.Doc {
 	d.Backups, d.LastBackups, d.Risks, d.Planned = backupStatus(v), lastBackups(v), risks(v), plannedWork(v)
 	d.Redundant, d.OneCopy, d.Update, d.Upgrade, d.Waits = redundant(v), v.OneCopy(), updateStatus(s), upgradeStatus(v), commitWait(v)
 	d.Restore, d.Progress = restoreStatus(v), cmp.Or(upgradeProgress(v), restoreProgress(v))
-	d.Redundancy, d.ReplaceCommand = redundancy(v), replaceCommand(v.DeployScript, d.Members)
+	d.Redundancy, d.ReplaceCommand, d.Pasted = redundancy(v), replaceCommand(v.DeployScript, d.Members), v.Pasted
 	if d.Redundant {
 		d.Caveat = redundancyCaveat(v)
 	}

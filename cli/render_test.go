@@ -98,6 +98,8 @@ func TestStatusWording(t *testing.T) {
 		"yes, but writes stop, and all nodes with data are on one machine\n": func(d *status.Doc) {
 			d.Caveat, d.Members[2].Role, d.Risks = "writes stop", status.RoleWitness, []string{status.RiskOneMachine}
 		},
+		"next step for failover, first move":     func(d *status.Doc) { d.Risks, d.Pasted = []string{status.RiskOneMachine}, true },
+		"`init --print --backup":                 func(d *status.Doc) { d.Risks, d.Pasted = []string{status.RiskOneMachine, status.RiskNoBackups}, true },
 		"next step move to three":                func(d *status.Doc) { d.Risks = []string{status.RiskOneMachine} },
 		"redundant unknown":                      func(d *status.Doc) { d.Redundant, d.Redundancy = false, "unknown" },
 		"postgres  18\n":                         func(d *status.Doc) { d.Members[0].Data, d.Members[0].Image = 18, 18 },

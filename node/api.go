@@ -23,6 +23,7 @@ func (a apiNode) View() *view.View {
 	v := a.observe()
 	v.ClusterName, v.Project = a.n.opt.Config.GivenNames()
 	v.Machines, v.DeployScript = a.n.links.machines.all(), a.n.opt.Config.DeployScript
+	v.Pasted = a.n.opt.Config.Pasted != ""
 	v.Machines[a.n.opt.Agent.Self] = a.n.opt.Config.Machine
 	v.Postgres = config.DeclaredPostgres(a.n.opt.Postgres.Env)
 	if a.n.opt.LogQueue != nil {

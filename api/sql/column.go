@@ -35,7 +35,7 @@ var omittedFields = []string{
 	"members", "gateways", "changes", "history", "said", "differs", "not_copied", "advice", "cluster_name", "config", "restart", "scheduled_switchover", "switchover", "followers", "witnesses",
 	"missed_rules", "problems", "redundancy", "redundancy_caveat", "disk_free_bytes", "joining", "lag_seconds", "scrub", "restore", "data_copy",
 	"display_name", "planned", "risks", "last_backups", "unreachable_s", "link_refused", "progress", "task_note", "not_compared", "cause",
-	"replace_command", "stopped", "machine",
+	"replace_command", "pasted", "stopped", "machine",
 }
 
 func columns(t reflect.Type) []column {

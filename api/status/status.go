@@ -37,6 +37,7 @@ type Doc struct {
 	Progress string `json:"progress,omitempty"` // How far an upgrade or a restore is. Absent unless one is under way.
 
 	ReplaceCommand string `json:"replace_command,omitempty"` // In a spread project, the command that replaces the machines of unreachable nodes. Words in capitals are placeholders.
+	Pasted         bool   `json:"pasted,omitempty"`          // The compose file is from init --print.
 
 	Problems cluster.Problems `json:"problems,omitzero"` // All that is wrong with the cluster and its reachable nodes.
 

@@ -27,10 +27,15 @@ func SharedMachine(d status.Doc) string {
 // NextStep says what helps most against the loss of the machine that has all nodes, or returns "". Saving the data
 // comes before saving the service.
 func NextStep(d status.Doc) string {
+	needsBucket := slices.Contains(d.Risks, status.RiskNoBackups) || slices.Contains(d.Risks, status.RiskLocalBackups)
 	switch {
 	case !slices.Contains(d.Risks, status.RiskOneMachine):
 		return ""
-	case slices.Contains(d.Risks, status.RiskNoBackups), slices.Contains(d.Risks, status.RiskLocalBackups):
+	case d.Pasted && needsBucket:
+		return "back up to a bucket elsewhere with `init --print --backup s3://BUCKET/PREFIX`, so that the data outlives this machine (docs/guides/managers.md)"
+	case d.Pasted:
+		return "for failover, first move the project from its manager to a directory of your own (docs/guides/managers.md)"
+	case needsBucket:
 		return "back up to a bucket elsewhere, so that the data outlives this machine (docs/guides/backup.md)"
 	}
 	return "move to three machines with `init --from FILE --hosts A,B,C`, so that the database survives the loss of one (docs/guides/spread.md)"

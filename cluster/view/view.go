@@ -32,6 +32,7 @@ type View struct {
 
 	Machines     map[cluster.Incarnation]string // the PGQUORUM_MACHINE of the nodes that have one, also of absent and former ones
 	DeployScript string                         // its path in a spread project; empty in any other
+	Pasted       bool                           // its compose file is from init --print, so its user has no directory
 
 	Forming string // what the node waits for before it is part of a cluster
 	Plain   bool   // Postgres runs as it would without pgquorum, and Forming says why (PROTOCOL 27.6)

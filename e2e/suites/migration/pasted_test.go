@@ -165,7 +165,7 @@ func (m *managed) hear(command string) string {
 	m.T.Helper()
 	said := m.Sh(m.exec("pgquorum "+command) + " 2>&1 || :")
 	all := said + m.Sh("docker compose -p "+m.Name+" logs db")
-	if line := regexp.MustCompile(`.*(\boverride\b|pgquorum-db/|\.env\b).*`).FindString(all); line != "" {
+	if line := regexp.MustCompile(`.*(\boverride\b|pgquorum-db/|init --from|\.env\b).*`).FindString(all); line != "" {
 		m.T.Errorf("pgquorum %s, or the log, says: %s", command, line)
 	}
 	return said
