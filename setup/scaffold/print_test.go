@@ -3,11 +3,13 @@
 package scaffold
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster/command"
@@ -82,4 +84,24 @@ func TestFillVolume(t *testing.T) {
 			t.Errorf("%q in %v", got, entries)
 		}
 	}
+}
+
+// TestCheckProvided: the database waits for the volume and no longer, and Docker's tiny interval does not become a busy loop.
+func TestCheckProvided(t *testing.T) {
+	marks := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if checkProvided(ctx, marks) == nil {
+			t.Fatal("an empty volume is healthy")
+		}
+		must(t, os.WriteFile(filepath.Join(marks, providedMark), nil, 0o644))
+		for _, want := range []time.Duration{0, checkPause, checkPause} {
+			start := time.Now() // of the test's own clock
+			must(t, checkProvided(t.Context(), marks))
+			if took := time.Since(start); took != want {
+				t.Errorf("it took %s, want %s", took, want)
+			}
+		}
+	})
 }

@@ -14,14 +14,21 @@ import (
 	"os"
 	"path"
 	"runtime/debug"
+	"time"
 
 	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/fsinfo"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/setup/swap"
 )
 
 const (
-	// providedMark is on a file system that each start of a container finds empty.
-	providedMark = "/dev/shm/pgquorum-provided"
+	// marksDir is a file system that each start of a container finds empty.
+	marksDir = "/dev/shm"
+	// The marks say that the volume is filled, and that a health check has reported it.
+	providedMark, reportedMark = "pgquorum-provided", "pgquorum-reported"
+	// checkPause is the real interval of the health check. After docker unpause, the provider is unhealthy for so long.
+	checkPause = 5 * time.Second
 	// versionPrefix and a checksum name the directory of a version.
 	versionPrefix = ".pgquorum-"
 )
@@ -29,8 +36,7 @@ const (
 // Provide implements the hidden command provide: it fills the volume, and waits for the end of ctx. With --check, it is the health check.
 func Provide(ctx context.Context, args []string) error {
 	if len(args) == 1 && args[0] == "--check" {
-		_, err := os.Stat(providedMark)
-		return err
+		return checkProvided(ctx, marksDir)
 	}
 	if len(args) > 0 {
 		return fmt.Errorf("unexpected argument %q", args[0])
@@ -38,12 +44,27 @@ func Provide(ctx context.Context, args []string) error {
 	if err := fillVolume(swap.ProviderMount, "/proc/self/exe"); err != nil {
 		return err
 	}
-	if err := os.WriteFile(providedMark, nil, 0o644); err != nil {
+	if err := os.WriteFile(path.Join(marksDir, providedMark), nil, 0o644); err != nil {
 		return err
 	}
 	debug.FreeOSMemory()
 	<-ctx.Done()
 	return nil
+}
+
+// checkProvided sets its own pace. Docker waits one interval before the first check, which delays the database, and only version 25
+// knows start_interval. So the interval is tiny, the first check ends as soon as the volume is filled, and each later one pauses.
+func checkProvided(ctx context.Context, marks string) error {
+	if fsinfo.HasEntry(path.Join(marks, reportedMark)) {
+		poll.Sleep(ctx, checkPause)
+		return nil
+	}
+	for !fsinfo.HasEntry(path.Join(marks, providedMark)) {
+		if !poll.Sleep(ctx, 20*time.Millisecond) {
+			return ctx.Err()
+		}
+	}
+	return os.WriteFile(path.Join(marks, reportedMark), nil, 0o644)
 }
 
 func fillVolume(dir, programFile string) error {

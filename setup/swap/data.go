@@ -27,6 +27,9 @@ func (s server) mountOf(dir string) (found composefile.Mount) {
 	return found
 }
 
+// namesDataDir reports whether the service has a PGDATA, also one that is empty without variables that init cannot see.
+func (s server) namesDataDir() bool { return s.Environment()["PGDATA"].Raw != "" }
+
 // guessDataDir returns the image's PGDATA. From version 18 on, it is named in a way that follows the image's tag.
 func (s server) guessDataDir() string {
 	unknownMajor := s.image.major == 0

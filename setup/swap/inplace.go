@@ -85,7 +85,7 @@ func (n inPlace) replacesEntrypoint() bool {
 // that would create an empty database once a new tag brings another PGDATA.
 func (t Target) PinnedDataDir(earlier string) string {
 	s := t.server
-	isKnown := s.Build == nil && s.image.major != 0 && s.Environment()["PGDATA"].Value == ""
+	isKnown := s.Build == nil && s.image.major != 0 && !s.namesDataDir()
 	switch {
 	case s.image.start != wrapped || !isKnown:
 		return ""

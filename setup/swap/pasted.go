@@ -119,7 +119,7 @@ func (t Target) pastedDataDir() string {
 	managerMayDiffer := len(s.EnvFiles) > 0 || s.Image.Raw != s.Image.Value // by a PGDATA, or by the version
 	isKnown := s.image.repository != "" && s.image.major != 0 && s.Build == nil
 	switch {
-	case managerMayDiffer:
+	case managerMayDiffer, s.namesDataDir():
 		return ""
 	case isKnown && (s.assumed == legacyDataDir || s.oldLayout):
 		return legacyDataDir
@@ -239,7 +239,7 @@ func (p pastedFile) providerService() (l lines) {
 	l.addf("entrypoint: [pgquorum, provide]")
 	l.addf(`user: "0:0"`)
 	l.addf("restart: unless-stopped")
-	l.addf("healthcheck: {test: [CMD, pgquorum, provide, --check], interval: 5s, start_period: 5m}")
+	l.addf("healthcheck: {test: [CMD, pgquorum, provide, --check], interval: 100ms, timeout: 5m}") // see scaffold.checkProvided
 	l.nest("volumes:", lines{"- " + quote(p.provider()+":"+ProviderMount)})
 	return l
 }

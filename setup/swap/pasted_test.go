@@ -304,6 +304,8 @@ func TestPrintDecides(t *testing.T) {
 		"environment: ['PGDATA=${DIR}']":                          {"PGQUORUM_IN_PLACE": 1},
 		"image: ghcr.io/cloudnative-pg/postgresql:17":             {"entrypoint: [/usr/local/sbin/pgquorum, run]": 1},
 		"entrypoint: [/usr/local/bin/pgquorum, run]":              {"entrypoint: [/usr/local/sbin/pgquorum, run]": 1, "/usr/local/bin": 0},
+		"environment: ['PGDATA=${DIR:-}']":                        {"PGDATA=${DIR:-}": 1, "PGDATA": 1},
+		immich + "\n    environment: {PGDATA: '${DIR:-}'}":        {"${DIR:-}": 1, "PGDATA": 1},
 		"restart: always":                                         {"PGDATA: /var/lib/postgresql/data\n": 1},
 		"image: postgres:${TAG:-17}":                              {"PGDATA": 0},
 		immich:                                                    {"PGDATA": 1},
