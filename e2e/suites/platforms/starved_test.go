@@ -31,7 +31,9 @@ func TestStarvedMachines(t *testing.T) {
 	p := startJudgedProject(t)
 	p.spread("spread-witness", first, second)
 	before := p.redundantStatus(first)
-	durabilityLog := func() string { return p.sh(first, "docker compose logs --no-color db-node | grep -F 'each commit is on'") }
+	durabilityLog := func() string {
+		return p.sh(first, "docker compose logs --no-color db-node | grep -F 'each commit is on'")
+	}
 	durabilityBefore := durabilityLog()
 
 	victims := []struct{ machine, container string }{
