@@ -5,6 +5,7 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"maps"
 	"os"
@@ -18,10 +19,13 @@ import (
 
 // No gate runs every test, so a test could stay broken for years. The repository therefore has the last pass of each test
 // that CI leaves out, and the release check adds the Nightly tests that have waited longest.
+//
+// Only a run records a pass: each ends with a check value, which a line that was typed in or changed lacks. That guards
+// against a slip, and not against fraud.
 
 const (
 	passesFile    = "tools/testrun/passes.txt"
-	passesHeading = "# The last pass of each test that CI leaves out: its name, the day and the commit. `make passes` writes this file.\n"
+	passesHeading = "# The last pass of each test that CI leaves out: its name, the day, the commit and a check value. Only `make passes` writes a pass.\n"
 	neverPassed   = "never"
 
 	// stalestPerRelease is how many Nightly tests a release check takes in.
@@ -47,16 +51,42 @@ func leftOutOfCI(tests []test) []test {
 	})
 }
 
+// line is how passesFile has a test's pass.
+func (p pass) line(key string) string {
+	if p == (pass{}) {
+		return key + " " + neverPassed
+	}
+	text := key + " " + p.day + " " + p.commit
+	return fmt.Sprintf("%s %08x", text, crc32.ChecksumIEEE([]byte(text)))
+}
+
 func readPasses(root string) (passes, error) {
 	text, err := os.ReadFile(filepath.Join(root, passesFile))
-	all := passes{}
-	for line := range strings.Lines(string(text)) {
-		fields := strings.Fields(line)
-		if len(fields) == 3 && !strings.HasPrefix(line, "#") {
-			all[fields[0]] = pass{day: fields[1], commit: fields[2]}
-		}
+	if err != nil {
+		return nil, err
 	}
-	return all, err
+	return parsePasses(string(text))
+}
+
+// parsePasses refuses a pass that format has not written.
+func parsePasses(text string) (passes, error) {
+	all := passes{}
+	for line := range strings.Lines(text) {
+		fields := strings.Fields(line)
+		if len(fields) == 0 || strings.HasPrefix(line, "#") {
+			continue
+		}
+		key, p := fields[0], pass{}
+		if len(fields) >= 3 {
+			p = pass{day: fields[1], commit: fields[2]}
+		}
+		if strings.Join(fields, " ") != p.line(key) {
+			return nil, fmt.Errorf("%s has a line that no run has recorded, %q: change it to %q, run the test with make test-all, and then run make passes",
+				passesFile, strings.TrimSpace(line), pass{}.line(key))
+		}
+		all[key] = p
+	}
+	return all, nil
 }
 
 // stalest returns the n Nightly container tests whose last pass is the oldest. It depends only on files of the commit, so
@@ -106,8 +136,7 @@ func (r result) ran(t test) bool {
 func (all passes) format(tests []test) string {
 	var lines []string
 	for _, t := range leftOutOfCI(tests) {
-		p := all[t.key()]
-		lines = append(lines, strings.TrimSpace(fmt.Sprintln(t.key(), cmp.Or(p.day, neverPassed), p.commit))+"\n")
+		lines = append(lines, all[t.key()].line(t.key())+"\n")
 	}
 	slices.Sort(lines)
 	return passesHeading + strings.Join(lines, "")

@@ -5,6 +5,7 @@ package main
 import (
 	"os"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -32,13 +33,36 @@ func TestPassesAreUpdated(t *testing.T) {
 		attempt(3, "cccc", "contract/15/pg/TestOld+1", "TestNew", failed),
 		attempt(4, "cccc", "contract/18/pg/TestOld+1", "TestNew", passed),
 	}).format(tests)
-	const want = passesHeading + `nomad.TestTasks 2027-01-05 bbbb
+	const want = passesHeading + `nomad.TestTasks 2027-01-05 bbbb f2233ad2
 pg.TestNew never
 suites/backup.TestRestoreAll never
-suites/image.TestOdd 2027-01-04 cccc
+suites/image.TestOdd 2027-01-04 cccc d89cf7be
 `
 	if got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
+	}
+}
+
+func TestOnlyARunRecordsAPass(t *testing.T) {
+	if _, err := readPasses("../.."); err != nil {
+		t.Error(err)
+	}
+	recorded := pass{"2027-01-05", "bbbb"}
+	line := recorded.line("nomad.TestTasks")
+	all, err := parsePasses(passesHeading + line + "\npg.TestNew never\n")
+	if err != nil || all["nomad.TestTasks"] != recorded || all["pg.TestNew"] != (pass{}) {
+		t.Errorf("got %v (%v)", all, err)
+	}
+	for what, typed := range map[string]string{
+		"no check value": "nomad.TestTasks 2027-01-05 bbbb",
+		"only a day":     "nomad.TestTasks 2027-01-05",
+		"another test":   strings.Replace(line, "TestTasks", "TestOther", 1),
+		"another day":    strings.Replace(line, "01-05", "01-06", 1),
+		"another commit": strings.Replace(line, "bbbb", "cccc", 1),
+	} {
+		if _, err := parsePasses(typed); err == nil || !strings.Contains(err.Error(), typed) {
+			t.Errorf("a line with %s: %v", what, err)
+		}
 	}
 }
 
