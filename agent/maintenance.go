@@ -163,6 +163,8 @@ func (m *Machine) startMaintenance() {
 		Timeline: m.st.Epoch().Timeline,
 		Tight:    m.space.Tight(),
 		Settings: settings,
+
+		FedElsewhere: m.slotsFedElsewhere(),
 	})
 }
 

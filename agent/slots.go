@@ -8,6 +8,9 @@ package agent
 // Physical slots keep WAL for the members. Any node may become the primary, so every node has one for each other
 // member, and a standby advances its own by the positions that they report (PROTOCOL 12.4).
 //
+// A node of a standby cluster creates its own physical slot where it streams. Through a gateway it cannot return to a member
+// that it has left, so that one drops the slot by what the others report (PROTOCOL 23.16).
+//
 // Logical slots belong to users. From PostgreSQL 17, standbys can keep copies of those that are marked as failover
 // slots. Every other one ends with its primary, and this file finds out which were lost (PROTOCOL 12.7 to 12.10).
 
@@ -77,6 +80,30 @@ func (m *Machine) slotTargetOf(inc cluster.Incarnation) cluster.SlotTarget {
 		target.End = s.Position.LSN
 	}
 	return target
+}
+
+// fedSlots names the slots of the standby clusters' nodes that have caught up with this node. Their application_name is
+// their slot's name.
+func fedSlots(senders []cluster.Sender) (names []string) {
+	for _, s := range senders {
+		hasCaughtUp := s.State == "streaming" && s.Flush != 0
+		if hasCaughtUp && strings.HasPrefix(s.App, cluster.FollowSlotPrefix) {
+			names = append(names, s.App)
+		}
+	}
+	return names
+}
+
+// slotsFedElsewhere names the standby clusters' slots that are in use on another member. That counts only if it has the
+// WAL of the present epoch to give.
+func (c *core) slotsFedElsewhere() (names []string) {
+	for _, p := range c.presentDataNodes() {
+		getsNewWAL := p.status.Streaming || p.status.Serving
+		if getsNewWAL && p.status.Epoch == c.epoch() {
+			names = append(names, p.status.Feeds...)
+		}
+	}
+	return names
 }
 
 // awaitedSlots chooses the standbys that logical consumers wait for, so that they see no change that a failover could
@@ -159,10 +186,11 @@ func (s *slotState) recordPromotion(now time.Duration) {
 	s.primaryOnly, s.unready, s.advice = nil, nil, nil
 }
 
-// addSlotStatus adds the logical slots to a status.
+// addSlotStatus adds the logical slots, and those of standby clusters, to a status.
 func (m *Machine) addSlotStatus(status *cluster.Status) {
 	s := &m.slots
 	status.Advice = append(status.Advice, s.advice[:min(maxStatusItems, len(s.advice))]...)
+	status.Feeds = fedSlots(m.pg.Senders)
 	status.Unready = s.unready
 	status.Synced = append([]string{}, s.synced...) // never nil: see Status.Synced
 	if !m.node.serving {

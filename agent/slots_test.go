@@ -198,3 +198,38 @@ func TestSlotsSurvive(t *testing.T) {
 		t.Errorf("a day later: %q", got)
 	}
 }
+
+// TestLeftSlots: a member gives a standby cluster's slot up only while its node has caught up with another member, which is
+// present and current (PROTOCOL 23.16).
+func TestLeftSlots(t *testing.T) {
+	const slot = cluster.FollowSlotPrefix + "db1"
+	p := newPrimary(t)
+	p.m.pg.Senders = append(p.m.pg.Senders,
+		cluster.Sender{App: slot, State: "streaming", Flush: 0x4000},
+		cluster.Sender{App: cluster.FollowSlotPrefix + "behind", State: "catchup", Flush: 0x1000},
+		cluster.Sender{App: cluster.FollowSlotPrefix + "silent", State: "streaming"},
+		cluster.Sender{App: "of_a_user", State: "streaming", Flush: 0x4000})
+	feeds := p.m.Status().Feeds
+	if !slices.Equal(feeds, []string{slot}) {
+		t.Fatalf("the primary feeds %v", feeds)
+	}
+	for what, c := range map[string]struct {
+		status cluster.Status
+		age    time.Duration
+		want   []string
+	}{
+		"the primary":           {status: cluster.Status{Epoch: 2, Serving: true}, want: feeds},
+		"a standby":             {status: cluster.Status{Epoch: 2, Streaming: true}, want: feeds},
+		"a standby without WAL": {status: cluster.Status{Epoch: 2}},
+		"a former primary":      {status: cluster.Status{Epoch: 1, Serving: true}},
+		"a silent primary":      {status: cluster.Status{Epoch: 2, Serving: true}, age: 2 * cluster.StatusFresh},
+	} {
+		l := newHarness(t, 2, healthyState(), nil)
+		c.status.Feeds = feeds
+		l.receive(1, cluster.Envelope{Status: &c.status})
+		l.m.now += c.age
+		if got := l.m.slotsFedElsewhere(); !slices.Equal(got, c.want) {
+			t.Errorf("fed by %s: it may drop %v, want %v", what, got, c.want)
+		}
+	}
+}

@@ -220,6 +220,8 @@ type Task struct {
 	// CatchUp is for TaskCheckAttach and TaskSetUpstream: during an election, a candidate fetches WAL from another
 	// standby (PROTOCOL 5.4.c).
 	CatchUp bool
+	// FedElsewhere are, for TaskMaintenance, the slots of standby clusters that are in use on other members (PROTOCOL 23.16).
+	FedElsewhere []string
 	// Members are those for whom replication slots keep WAL (PROTOCOL 12.4). TaskStartStandby, TaskStartPrimary and
 	// TaskMaintenance create those slots.
 	Members []cluster.SlotTarget

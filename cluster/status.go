@@ -113,6 +113,8 @@ type Status struct {
 
 	NoGrantYet bool `json:"no_grant_yet,omitempty"` // it has granted no lease since its PID 1 started (10.4)
 
+	Feeds []string `json:"feeds,omitempty"` // the slots of standby clusters' nodes that stream from it, and have caught up (23.16)
+
 	Degrade  *Degrade      `json:"degrade,omitempty"`  // its PGQUORUM_DEGRADE; nil: its release does not say
 	Missing  []Incarnation `json:"missing,omitempty"`  // the members of the durability set that it finds gone (3.4.b)
 	Unsteady []Incarnation `json:"unsteady,omitempty"` // the other data voters that it has lost a short while ago (3.4.c)

@@ -217,6 +217,7 @@ type pgMaintenance interface {
 	EnsureRoles(ctx context.Context) (changed bool, err error)
 	SuperuserMismatch(ctx context.Context) (why string, err error)
 	EnsureSlots(ctx context.Context, members []cluster.SlotTarget) ([]cluster.RetainedWAL, error)
+	DropLeftSlots(ctx context.Context, fedElsewhere []string) error
 	MaintainLogicalSlots(ctx context.Context, c pgctl.LogicalSlotSpec) (pgctl.LogicalSlotStatus, error)
 	Checkpoint(ctx context.Context) error
 	MakeBallast(ctx context.Context) error

@@ -94,6 +94,8 @@ func (p *fakePG) EnsureSlots(context.Context, []cluster.SlotTarget) ([]cluster.R
 	return nil, p.record("slots")
 }
 
+func (p *fakePG) DropLeftSlots(context.Context, []string) error { return nil }
+
 func (p *fakePG) MaintainLogicalSlots(context.Context, pgctl.LogicalSlotSpec) (pgctl.LogicalSlotStatus, error) {
 	return pgctl.LogicalSlotStatus{}, p.record("logical slots")
 }

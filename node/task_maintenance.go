@@ -48,6 +48,9 @@ func (s *localServer) maintain(ctx context.Context, t agent.Task) (agent.Result,
 		err = s.maintainLogicalSlots(ctx, t, &r)
 	}
 	if err == nil {
+		err = s.pg.DropLeftSlots(ctx, t.FedElsewhere)
+	}
+	if err == nil {
 		err = s.pages.poll(ctx) // passes the count of checksum failures to the scrubber
 	}
 	return r, cmp.Or(err, checkErr, raiseErr)

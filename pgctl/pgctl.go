@@ -166,6 +166,7 @@ type Postgres struct {
 	fencer     fencer             // fence.go
 	promoter   promoter           // promote.go
 	idleSlots  idleSlots          // slots.go
+	leftSlots  idleSlots          // slots.go
 	slotLock   slotLock           // slots.go
 	slotGuard  slotguard.Guard    // logical_lost.go
 	converter  slotConverter      // logical_convert.go

@@ -88,6 +88,37 @@ func (p *Postgres) ensureSlots(ctx context.Context, members []cluster.SlotTarget
 	return kept, nil
 }
 
+// leftSlotGrace outlasts a follower's move to this node: it creates its slot here while it still streams from the other member.
+const leftSlotGrace = 10 * time.Second
+
+// DropLeftSlots drops the slots of standby clusters that have been unused here, and in use on another member, for
+// leftSlotGrace (PROTOCOL 23.16). Call it in each round, because one without a name starts that time again.
+func (p *Postgres) DropLeftSlots(ctx context.Context, fedElsewhere []string) error {
+	var left []row
+	if len(fedElsewhere) > 0 {
+		out, err := p.queryPeriodic(ctx, forMonitoring, "SELECT slot_name FROM pg_replication_slots "+
+			"WHERE slot_type = 'physical' AND NOT active AND starts_with(slot_name, '"+cluster.FollowSlotPrefix+"')")
+		if err != nil {
+			return fmt.Errorf("list the slots of standby clusters: %w", err)
+		}
+		left = slices.DeleteFunc(out[0], func(r row) bool { return !slices.Contains(fedElsewhere, r[0]) })
+	}
+	for name, since := range p.leftSlots.observe(left, time.Now()) {
+		if time.Since(since) < leftSlotGrace {
+			continue
+		}
+		out, err := p.queryPooled(ctx, forMonitoring, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots "+
+			"WHERE NOT active AND slot_name = "+conf.QuoteLiteral(name))
+		if err != nil {
+			return fmt.Errorf("drop the slot %s: %w", name, err)
+		}
+		if len(out[0]) > 0 {
+			p.opt.Log.Info("dropped the slot of a standby cluster's node, which streams from another member now", "slot", name)
+		}
+	}
+	return nil
+}
+
 // absentXminRetention is how long an absent standby may hold back VACUUM on the primary.
 const absentXminRetention = 10 * time.Minute
 

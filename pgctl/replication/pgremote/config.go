@@ -44,7 +44,7 @@ const settingsSQL = `SELECT name, pg_catalog.current_setting(name), source, sour
 
 // Config reads a server's configuration.
 func (u URL) Config(ctx context.Context, h Host) (c Config, err error) {
-	s, err := u.connectWith(ctx, h, u.Database, "-c role=none")
+	s, err := u.connectWith(ctx, h, sessionName, u.Database, "-c role=none")
 	if err != nil {
 		return c, err
 	}

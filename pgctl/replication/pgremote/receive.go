@@ -33,7 +33,7 @@ const (
 func (u URL) Receive(ctx context.Context, h Host, slot string, from cluster.Position, to Sink, heard func()) error {
 	login, cancel := context.WithTimeout(ctx, receiveTimeout)
 	defer cancel()
-	s, err := u.Replicate(login, h)
+	s, err := u.connectWith(login, h, slot, "", "") // the source knows us by that name (PROTOCOL 23.16)
 	if err != nil {
 		return err
 	}

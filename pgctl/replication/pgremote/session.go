@@ -20,16 +20,19 @@ import (
 // that server, and cannot repair what is wrong there. So each failed login is turned into a message that tells the
 // operator what to change.
 
+// sessionName is the application_name of a session that streams no WAL.
+const sessionName = "pgquorum_follow"
+
 // Session is a connection to a server of a URL.
 type Session struct{ conn *pgconn.PgConn }
 
 // connect opens a session in a database, or a replication connection if that is empty.
 func (u URL) connect(ctx context.Context, h Host, database string) (*Session, error) {
-	return u.connectWith(ctx, h, database, conf.PlainOptions)
+	return u.connectWith(ctx, h, sessionName, database, conf.PlainOptions)
 }
 
-func (u URL) connectWith(ctx context.Context, h Host, database, settings string) (*Session, error) {
-	options := append(u.Login(h), [2]string{"passfile", "/dev/null"}, [2]string{"application_name", "pgquorum_follow"})
+func (u URL) connectWith(ctx context.Context, h Host, name, database, settings string) (*Session, error) {
+	options := append(u.Login(h), [2]string{"passfile", "/dev/null"}, [2]string{"application_name", name})
 	if database == "" {
 		options = append(options, [2]string{"replication", "true"})
 	} else {
