@@ -21,7 +21,7 @@ func TestBackupGuide(t *testing.T) {
 		accessKey      = "export AWS_ACCESS_KEY_ID=" + harness.S3KeyID + " AWS_SECRET_ACCESS_KEY=" + harness.S3Secret + "\n"
 		dumpOrders     = inDB + "pgquorum dump --at latest -a -t orders"
 	)
-	store, s := harness.StartS3(t, ""), shopInPlace(t, "")
+	store, s := harness.StartS3(t, ""), shopInPlace(t)
 	s.run(accessKey+s.block("backup-bucket", exampleAddress, store.Address), "primary   db1")
 	s.run(s.block("backup-now"), "can be restored")
 	for _, claim := range []string{"restorable to any time since", "encrypted since"} {

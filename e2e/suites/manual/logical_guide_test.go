@@ -20,6 +20,7 @@ func TestLogicalGuide(t *testing.T) {
 	s.run(s.block("logical-create-slot"), "(cdc,")
 	s.run(s.block("logical-create-slot", "'cdc'", "'old'", "failover => true", "failover => false"), "(old,")
 	s.Await(slots, "cdc=true old=true.")
+	s.run(s.block("logical-convert-slot"), "ALTER_REPLICATION_SLOT")
 	s.run(s.block("logical-drop-slot"))
 	s.run(slots, "cdc=true.")
 }

@@ -32,6 +32,9 @@ func TestOperateGuide(t *testing.T) {
 		s.run("docker compose exec -T "+service+" printenv PGQUORUM_DRAIN", "2s")
 	}
 
+	s.run(s.block("operate-delete-volume", "shop_", s.Name+"_"))
+	s.run(s.block("operate-wait"), "redundant yes")
+	s.Await(strings.Replace(countOrders, " db ", " db2 ", 1), "1000")
 	s.run(s.block("operate-empty-volume"))
 	s.run(`docker compose exec -T db2 sh -c 'ls "${PGDATA%/*/*}"/.aside-*/pgquorum-cluster/data'`, "PG_VERSION")
 	s.run(s.block("operate-wait"), "redundant yes")

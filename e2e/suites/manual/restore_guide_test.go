@@ -21,7 +21,11 @@ func TestRestoreGuide(t *testing.T) {
 // TestRestoreGuideInPlace does the same with a node in place.
 func TestRestoreGuideInPlace(t *testing.T) {
 	needs.Declare(t, needs.Long)
-	followRestoreGuide(shopInPlace(t, "--backup ./backups"), shop.awaitNode)
+	s := newShop(t, "tutorial-project")
+	s.run(s.block("tutorial-start"), "SELECT 1000")
+	s.run(s.block("swap-one-node"))
+	s.awaitNode()
+	followRestoreGuide(s, shop.awaitNode)
 }
 
 func followRestoreGuide(s shop, await func(shop)) {

@@ -33,16 +33,16 @@ func newShop(t *testing.T, id string) shop {
 	return shop{harness.NewProject(t, source, "18")}
 }
 
-// shopInPlace returns the tutorial's project with its thousand orders, once its node in place serves. The flags are for init.
-func shopInPlace(t *testing.T, flags string) shop {
+// shopInPlace returns the tutorial's project with its thousand orders, once its node in place serves.
+func shopInPlace(t *testing.T) shop {
 	s := newShop(t, "tutorial-project")
 	s.run(s.block("tutorial-start"), "SELECT 1000")
-	s.SwapAsTyped(flags)
+	s.SwapAsTyped("")
 	s.awaitNode()
 	return s
 }
 
-// swappedShop is shopInPlace with three nodes, once they are redundant.
+// swappedShop is shopInPlace with three nodes, once they are redundant. The flags are for init.
 func swappedShop(t *testing.T, flags string) shop {
 	s := newShop(t, "tutorial-project")
 	s.run(s.block("tutorial-start"), "SELECT 1000")

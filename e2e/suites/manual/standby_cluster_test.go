@@ -41,7 +41,31 @@ func (s site) awaitOrders(n int) {
 		fmt.Sprint(n, " orders"))
 }
 
-// TestStandbyClusterGuide lets one swapped project follow another through its gateway, and then trade places with it.
+// switchOverUnderFollowers moves the primary from db1 to db2. The three followers' slots must go from the other nodes, which they
+// cannot choose through the gateway. That of a node that is down must stay.
+func (s site) switchOverUnderFollowers() {
+	s.T.Helper()
+	on := func(node, sql string) string {
+		return "docker compose exec -T " + node + ` psql -XAt -U postgres -c "` + sql + `"`
+	}
+	const (
+		theirs = " FROM pg_replication_slots WHERE starts_with(slot_name, 'pgquorum_follow_')"
+		count  = "SELECT count(*) FILTER (WHERE active) || ' used, ' || count(*) FILTER (WHERE NOT active) || ' unused'" + theirs
+		down   = "pgquorum_follow_down"
+	)
+	s.Await(on("db1", count), "3 used, 0 unused")
+	// db3 gets what an earlier visit would have left.
+	names := s.Sh(on("db1", "SELECT string_agg(slot_name, ',')"+theirs))
+	s.run(on("db3", "SELECT count(pg_create_physical_replication_slot(name, true)) FROM unnest('{"+names+","+down+"}'::name[]) name"), "4")
+	s.run(inDB+"pgquorum switchover db2", "is the primary now")
+	s.Await(on("db2", count), "3 used, 0 unused")
+	s.Await(on("db1", count), "0 used, 0 unused")
+	s.Await(on("db3", count), "0 used, 1 unused")
+	s.run("docker compose logs db1 db3 | grep 'streams from another member'")
+	s.run(on("db3", "SELECT pg_drop_replication_slot('"+down+"')"))
+}
+
+// TestStandbyClusterGuide lets one swapped project follow another through its gateway and a switchover, and then trade places with it.
 func TestStandbyClusterGuide(t *testing.T) {
 	needs.Declare(t, needs.Long)
 	// Containers cannot reach the host's loopback address, but that of any bridge.
@@ -59,6 +83,7 @@ func TestStandbyClusterGuide(t *testing.T) {
 	second.run(second.block("follow-start", "a1:5432,a2:5432,a3:5432", first.servers))
 	second.run(inDB+"pgquorum status --wait", "healthy standby cluster", "3 of 3 nodes follow the source")
 	second.awaitOrders(1)
+	first.switchOverUnderFollowers()
 	second.run(inDB+"pgquorum config set work_mem=9MB", "changes work_mem")
 	second.run(inDB+"pgquorum reinit db3", "db3 was cloned again, and streams")
 	second.run(inDB+"pgquorum promote --check", "work_mem")
@@ -68,7 +93,7 @@ func TestStandbyClusterGuide(t *testing.T) {
 	}
 
 	follow := harness.LineWith(first.block("follow-start", "a1:5432,a2:5432,a3:5432", second.servers), "PGQUORUM_FOLLOW=")
-	first.run(follow + "\n" + first.block("operate-rolling"))
+	first.run(follow + "\n" + first.block("operate-rolling-all"))
 	first.sql("INSERT INTO orders VALUES (2)")
 	first.run(inDB+"pgquorum demote", "these nodes follow the other site as a standby cluster: db1, db2, db3")
 	second.run(second.block("follow-promote"), "the cluster is promoted")

@@ -45,6 +45,7 @@ func TestMachineProcedures(t *testing.T) {
 		{"switchover while failover is paused", 1, c.switchOverPaused},
 		{"primary's machine: maintenance", 1, c.maintain},
 		{"standby: an empty volume", 0, c.rebuildStandby},
+		{"standby: a deleted volume", 0, c.deleteStandbyVolume},
 		{"rolling restart for a variable", 1, c.changeVariable},
 		{"full shutdown and startup", 3, c.stopAndStartAll},
 		{"update, machine after machine", 2, func(*site, string) { c.rollingUpdate(c.nextImage, harness.HostNames...) }},
@@ -179,6 +180,10 @@ func (c *composeSite) maintain(s *site, primary string) {
 
 func (c *composeSite) rebuildStandby(_ *site, primary string) {
 	c.shell(harness.OtherHosts(primary)[0]).Run("operate-rebuild")
+}
+
+func (c *composeSite) deleteStandbyVolume(_ *site, primary string) {
+	c.shell(harness.OtherHosts(primary)[0]).Run("operate-rebuild-deleting")
 }
 
 func (c *composeSite) changeVariable(s *site, primary string) {
