@@ -114,7 +114,7 @@ func (u osUser) chownIn(root *os.Root, name string, all bool) error {
 	if err != nil {
 		return err
 	}
-	defer dir.Close()
+	defer func() { _ = dir.Close() }() // it was only read
 	for _, entry := range names {
 		if err := u.chownIn(dir, entry, all); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("in %s: %w", name, err)

@@ -41,7 +41,7 @@ func (e entranceWatch) serves(ctx context.Context) bool {
 	return err == nil && s.Writes
 }
 
-func (e entranceWatch) isRedundant() bool { return api.Status(apiNode{e.n}.View()).Redundant }
+func (e entranceWatch) isRedundant() bool { return api.Status(apiNode(e).View()).Redundant }
 
 func (e entranceWatch) absentMembers() (names []cluster.NodeName) {
 	state := e.n.fsm.State()

@@ -370,12 +370,20 @@ func (p *Postgres) runBaseBackup(ctx context.Context, env []string, id cluster.S
 	if trimmed {
 		p.opt.Log.Info("the wal of the copy does not fit: its rest will be streamed from the primary")
 	}
-	for _, written := range append([]string{dir}, plan.Tablespaces...) { // pg_basebackup would sync each file on its own
-		if err := durable.SyncVolume(written); err != nil {
+	if err := syncClone(plan); err != nil {
+		return err
+	}
+	return p.finishClone(dir, id)
+}
+
+// syncClone makes a copy durable. pg_basebackup would sync each file on its own.
+func syncClone(plan datadir.Plan) error {
+	for _, dir := range append([]string{plan.Clone}, plan.Tablespaces...) {
+		if err := durable.SyncVolume(dir); err != nil {
 			return err
 		}
 	}
-	return p.finishClone(dir, id)
+	return nil
 }
 
 // measureSource returns the size of a base backup of the source, or 0 if it is unknown. It writes nothing here, so it

@@ -82,7 +82,7 @@ func serve(t *testing.T, handler http.Handler) docker {
 		t.Fatal(err)
 	}
 	server := &http.Server{Handler: handler}
-	go server.Serve(listener) //nolint:errcheck // it ends with an error
+	go server.Serve(listener)
 	t.Cleanup(func() { server.Close() })
 	return newDocker("socket")
 }
