@@ -289,11 +289,22 @@ func (m *Machine) isRemainingVoter(p *peer) bool {
 func (m *Machine) standbyLinger() time.Duration {
 	for _, p := range m.peers {
 		isOrWasPrimary := p.inc == m.st.Primary() || p.leftAsPrimary
-		if isOrWasPrimary && p.linked() && p.leaving {
-			return standbyWaitForPrimary
+		if !isOrWasPrimary || !p.linked() || !p.leaving {
+			continue
 		}
+		if m.isSpareInFullStop(p) {
+			return 0
+		}
+		return standbyWaitForPrimary
 	}
 	return standbyWait
+}
+
+// isSpareInFullStop reports whether all nodes stop, and the primary's shutdown has ended this standby's stream. Its Postgres could then
+// only try to connect again and again. The primary still gets its grants (primaryStillStops).
+func (m *Machine) isSpareInFullStop(primary *peer) bool {
+	primaryShutsDown := m.present(primary) && primary.status.Switchover == "" && !m.electing()
+	return primaryShutsDown && !m.pg.Streaming && !m.voterRemains()
 }
 
 // exit ends PID 1.

@@ -192,3 +192,27 @@ func TestStopDuringClone(t *testing.T) {
 		t.Error("the node waits for its clone")
 	}
 }
+
+// TestStandbyInFullStop: when all nodes stop, a standby shuts down beside the primary once its stream has ended, and stays for
+// the grants (PROTOCOL 10.3).
+func TestStandbyInFullStop(t *testing.T) {
+	for name, c := range map[string]struct {
+		thirdStops, streams, want bool
+	}{
+		"all stop":                   {thirdStops: true, want: true},
+		"commits may still need it":  {thirdStops: true, streams: true},
+		"the third could be elected": {},
+	} {
+		l := newStandby(t)
+		l.receive(1, cluster.Envelope{Status: &cluster.Status{Epoch: 2, Serving: true, Leaving: true}})
+		l.receive(1, cluster.Envelope{Leaving: &cluster.Leaving{Primary: true}})
+		if c.thirdStops {
+			l.receive(3, cluster.Envelope{Leaving: &cluster.Leaving{}})
+		}
+		l.step(StopRequested{})
+		l.step(Observed{PG: Facts{Running: true, Streaming: c.streams}})
+		if stops := l.latestTask(TaskStop) != nil; stops != c.want {
+			t.Errorf("%s: it shuts down: %t", name, stops)
+		}
+	}
+}
