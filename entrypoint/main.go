@@ -23,6 +23,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"time"
 
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/internal/libpq"
@@ -61,11 +62,19 @@ func main() {
 	os.Exit(run(context.Background(), os.Args[1:], env, os.Stdin, os.Stdout, os.Stderr))
 }
 
+// startTime is how long a process may take to set itself up. Its heap grows meanwhile, and at the usual pace the collector would run
+// after every few hundred kilobytes.
+const startTime = 3 * time.Second
+
 // setMemoryLimits keeps this process small: the memory of the container is for Postgres. GOGC and GOMEMLIMIT in the
 // environment have priority.
 func setMemoryLimits(env []string) {
 	if config.Lookup(env, "GOGC") == "" {
-		debug.SetGCPercent(25)
+		debug.SetGCPercent(200)
+		time.AfterFunc(startTime, func() {
+			debug.SetGCPercent(25)
+			debug.FreeOSMemory()
+		})
 	}
 	if config.Lookup(env, "GOMEMLIMIT") == "" {
 		debug.SetMemoryLimit(64 << 20)

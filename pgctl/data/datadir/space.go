@@ -113,7 +113,10 @@ func readFileSystem(path string) (cluster.FileSystem, error) {
 	}, err
 }
 
-const measureInterval = 5 * time.Minute
+const (
+	firstMeasureDelay = 5 * time.Second // so that it does not compete with the start of Postgres
+	measureInterval   = 5 * time.Minute
+)
 
 // measurement is the last result of Size.
 type measurement struct {
@@ -129,6 +132,9 @@ func (d *Dir) recentSize() uint64 {
 	m := &d.measured
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if m.next.IsZero() {
+		m.next = time.Now().Add(firstMeasureDelay)
+	}
 	if !m.busy && !time.Now().Before(m.next) {
 		m.busy = true
 		go func() {
