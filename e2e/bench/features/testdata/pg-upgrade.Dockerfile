@@ -2,6 +2,8 @@
 ARG NEW
 ARG OLD
 FROM ${OLD} AS old
+# Without its provider, PostgreSQL does no JIT, which would need further libraries.
+RUN rm -f /usr/lib/postgresql/15/lib/llvmjit.so
 RUN mkdir /libraries && ldd /usr/lib/postgresql/*/bin/postgres | awk '$3 ~ /^\// {print $3}' | xargs cp -t /libraries
 
 FROM ${NEW}
