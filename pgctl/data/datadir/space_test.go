@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// TestDataIsMeasuredRarely: the size of the data is measured in the background, and then not again for a while.
+// TestDataIsMeasuredRarely: the size of the data is measured in the background, soon after the start, and then not again for a while.
 func TestDataIsMeasuredRarely(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := New(Options{Path: t.TempDir(), State: t.TempDir()})
@@ -26,6 +26,10 @@ func TestDataIsMeasuredRarely(t *testing.T) {
 			synctest.Wait()
 			return d.recentSize()
 		}
+		if early := addFileAndMeasure("0"); early != 0 {
+			t.Errorf("measured %d bytes at the start", early)
+		}
+		time.Sleep(firstMeasureDelay)
 		first, second := addFileAndMeasure("1"), addFileAndMeasure("2")
 		time.Sleep(measureInterval)
 		if third := addFileAndMeasure("3"); first == 0 || second != first || third <= first {
