@@ -170,9 +170,15 @@ func (b *sharedTicker) tick() {
 const (
 	// idleDelay is how long a node must have been idle before it uses only one CPU.
 	idleDelay = time.Second
-	// releaseMemoryInterval is how often an idle node returns unused memory to the kernel.
-	releaseMemoryInterval = 10 * time.Minute
+	// The bounds of releaseInterval.
+	minReleaseInterval, maxReleaseInterval = 5 * time.Second, 10 * time.Minute
 )
+
+// releaseInterval is how often an idle node of this age returns unused memory to the kernel. A young one does so often, because much
+// of what it does happens only once, and may come after its first rest.
+func releaseInterval(age time.Duration) time.Duration {
+	return min(max(age/4, minReleaseInterval), maxReleaseInterval)
+}
 
 // procLimiter sets GOMAXPROCS to 1 while the node is idle. Otherwise the Go runtime wakes a second thread for each
 // message, which finds no work.
@@ -203,12 +209,18 @@ func (p procLimiter) setIdle(isIdle bool) {
 func (p procLimiter) run(ctx context.Context) {
 	all := p.setMaxProcs(0)
 	defer p.setMaxProcs(all)
-	var freed time.Time
+	started := time.Now()
+	due := started
 	for {
+		var release <-chan time.Time
+		if p.idle.Load() {
+			release = time.After(time.Until(due))
+		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-p.changed:
+		case <-release:
 		}
 		if !p.idle.Load() {
 			p.setMaxProcs(all)
@@ -221,9 +233,9 @@ func (p procLimiter) run(ctx context.Context) {
 			continue
 		}
 		p.setMaxProcs(1)
-		if now := time.Now(); now.Sub(freed) > releaseMemoryInterval {
+		if now := time.Now(); !now.Before(due) {
 			p.releaseMemory()
-			freed = now
+			due = now.Add(releaseInterval(now.Sub(started)))
 		}
 	}
 }

@@ -4,6 +4,7 @@ package node
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -87,4 +88,27 @@ func checkProcLimiter(t *testing.T) {
 	for len(used) > 0 {
 		next(all)
 	}
+}
+
+// TestMemoryReleases: a rest at the start does not use up the release that the later work needs, and an old node releases seldom.
+func TestMemoryReleases(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var releases atomic.Int64
+		p := newProcLimiter()
+		p.setMaxProcs = func(int) int { return 2 }
+		p.releaseMemory = func() { releases.Add(1) }
+		go p.run(t.Context())
+		during := func(isIdle bool, d time.Duration) int64 {
+			before := releases.Load()
+			p.setIdle(isIdle)
+			time.Sleep(d)
+			synctest.Wait()
+			return releases.Load() - before
+		}
+		first, busy, second := during(true, 2*idleDelay), during(false, time.Minute), during(true, 2*idleDelay)
+		during(true, time.Hour)
+		if late := during(true, time.Hour); first != 1 || busy != 0 || second != 1 || late < 5 || late > 6 {
+			t.Errorf("%d releases at the first rest, %d at work, %d at the next rest, and %d in the second hour", first, busy, second, late)
+		}
+	})
 }
