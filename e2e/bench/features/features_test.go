@@ -159,9 +159,9 @@ func (r row) wantsTurn(t *testing.T, done int, spent time.Duration) bool {
 		return done < rounds
 	}
 	if r.target == (Target{}) {
-		return spent < 2*time.Second
+		return done < 3 && spent < 8*time.Second
 	}
-	return spent < 5*time.Second || (done < 3 && spent < 20*time.Second)
+	return spent < 12*time.Second || (done < 5 && spent < 40*time.Second)
 }
 
 func (w way) setUp(p *project) {
