@@ -155,6 +155,12 @@ func StartTLS(ctx context.Context, raw net.Conn) (*tls.Conn, error) {
 	return requestTLS(ctx, raw, func() error { return nil })
 }
 
+// serverGroups are Go's default key exchanges. Once they are named, the first flight has a key for X25519, which Postgres 18 takes, in
+// place of one for P-384, which costs each login a second round trip.
+var serverGroups = []tls.CurveID{
+	tls.X25519MLKEM768, tls.SecP256r1MLKEM768, tls.SecP384r1MLKEM1024, tls.X25519, tls.CurveP256, tls.CurveP384, tls.CurveP521,
+}
+
 func requestTLS(ctx context.Context, raw net.Conn, responded func() error) (*tls.Conn, error) {
 	if _, err := raw.Write(binary.BigEndian.AppendUint32([]byte{0, 0, 0, 8}, TLSRequest)); err != nil {
 		return nil, err
@@ -170,7 +176,7 @@ func requestTLS(ctx context.Context, raw net.Conn, responded func() error) (*tls
 		// JDBC and asyncpg fall back to plaintext only after this SQLSTATE.
 		return nil, &RefusedError{encodeError("FATAL", "28000", "the client uses TLS, but the server does not support it")}
 	}
-	t := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS12}) //nolint:gosec // see verifyIdentity
+	t := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS12, CurvePreferences: serverGroups}) //nolint:gosec // see verifyIdentity
 	return t, t.HandshakeContext(ctx)
 }
 

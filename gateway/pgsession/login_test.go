@@ -59,6 +59,35 @@ func configOf(t *testing.T, name string) *tls.Config {
 	return conf
 }
 
+// TestServerGroups: a server with the default groups of Postgres 18 needs no second ClientHello, and one with another curve still works.
+func TestServerGroups(t *testing.T) {
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0") // both ends write at once, which no net.Pipe allows
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	for group, wantsRetry := range map[tls.CurveID]bool{tls.X25519: false, tls.CurveP256: true, tls.CurveP384: true} {
+		conf := configOf(t, "groups")
+		conf.CurvePreferences = []tls.CurveID{group}
+		ours, dialErr := new(net.Dialer).DialContext(t.Context(), "tcp", listener.Addr().String())
+		theirs, acceptErr := listener.Accept()
+		if err := errors.Join(dialErr, acceptErr); err != nil {
+			t.Fatal(err)
+		}
+		go func() {
+			defer theirs.Close()
+			_, _ = io.ReadFull(theirs, make([]byte, 8))
+			_, _ = theirs.Write([]byte("S"))
+			_, _ = io.Copy(io.Discard, tls.Server(theirs, conf))
+		}()
+		conn, err := requestTLS(t.Context(), ours, func() error { return nil })
+		if err != nil || conn.ConnectionState().HelloRetryRequest != wantsRetry {
+			t.Errorf("%s: error %v, or not %t that the hello is repeated", group, err, wantsRetry)
+		}
+		ours.Close()
+	}
+}
+
 // TestImpostor: a server that asks for no proof, and gives none, does not get a client's session.
 func TestImpostor(t *testing.T) {
 	v, key := scramSecrets(t, "secret")
