@@ -32,7 +32,13 @@ func ManagedInPlace(p ManagedParams, keepWAL uint64) string {
 		lines = append(lines, [2]string{"wal_keep_size", megabytes(keepWAL)})
 	}
 	if p.Recovery { // after a restore or an upgrade, or in a standby cluster
-		lines = slices.Concat(lines, recoverySettings(p), [][2]string{{"hot_standby", "on"}, {"wal_retrieve_retry_interval", "10ms"}})
+		recovery := append(recoverySettings(p), [][2]string{{"hot_standby", "on"}, {"wal_retrieve_retry_interval", "10ms"}}...)
+		// These lines go with the promotion, and Postgres then logs an error at each reload for those that only a start
+		// can change. Their values are the defaults, so they are needed only against the user's.
+		lines = append(lines, slices.DeleteFunc(recovery, func(l [2]string) bool {
+			needsRestart := l[0] == "hot_standby" || strings.HasPrefix(l[0], "recovery_target")
+			return needsRestart && p.User[l[0]] == ""
+		})...)
 	}
 	if p.RecoveryEnd != "" && !p.Recovery { // the settings of a primary are in force before the promotion runs it
 		lines = append(lines, [2]string{"recovery_end_command", p.RecoveryEnd})

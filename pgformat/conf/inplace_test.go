@@ -58,3 +58,19 @@ func TestInPlaceKeepsUserSettings(t *testing.T) {
 		t.Errorf("with backups: %v", got)
 	}
 }
+
+// TestInPlaceRecovery: a setting that needs a restart cannot leave the file at the promotion without an error at each
+// reload. So it is there only if the user's value would be in force otherwise.
+func TestInPlaceRecovery(t *testing.T) {
+	text := ManagedInPlace(ManagedParams{Recovery: true}, 0)
+	if strings.Contains(text, "recovery_target") || strings.Contains(text, "hot_standby") || !strings.Contains(text, "primary_conninfo") {
+		t.Errorf("without settings of the user:\n%s", text)
+	}
+	user := map[string]string{"hot_standby": "off", "recovery_target_name": "yesterday", "recovery_target_timeline": "1"}
+	text = ManagedInPlace(ManagedParams{Recovery: true, User: user}, 0)
+	for name, value := range map[string]string{"hot_standby": "on", "recovery_target_name": "", "recovery_target_timeline": "latest"} {
+		if !strings.Contains(text, Line(name, value)) {
+			t.Errorf("the user's %s stays in force:\n%s", name, text)
+		}
+	}
+}
