@@ -9,7 +9,7 @@ package agent
 //  1. It initialises an empty data directory of the new version.
 //  2. Each standby checks its settings with that version, and the last one upgrades a copy of its data as a dry run
 //     (upgrade_dryrun.go). A primary without standbys does that itself.
-//  3. It checks the preconditions again, because hours may have passed, and initialises that directory afresh.
+//  3. It checks the preconditions again, because hours may have passed.
 //  4. It stops and steps down. Up to here, a failure or a cancellation leaves the data unchanged.
 //
 // The upgrade itself takes place in the election that follows (upgrade_election.go). One node keeps the old data for a

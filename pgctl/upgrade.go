@@ -45,6 +45,16 @@ func (u *upgradeState) swapPrepared(next *preparedUpgrade) (old *preparedUpgrade
 	return old
 }
 
+// unused returns the upgrade from PrepareUpgrade, or nil if its directory has been used or deleted.
+func (u *upgradeState) unused() *major.Upgrade {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.prepared == nil {
+		return nil
+	}
+	return u.prepared.Upgrade
+}
+
 func (u *upgradeState) setCheckpoint(lsn string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -111,7 +121,7 @@ func (p *Postgres) bootstrapSuperuser(ctx context.Context) (string, error) {
 }
 
 // PrepareUpgrade creates an empty data directory of this image's version beside the current one, whose server may be
-// running. It fails if the data cannot be upgraded.
+// running. It fails if the data cannot be upgraded. A second call repeats the checks, and keeps the directory.
 func (p *Postgres) PrepareUpgrade(ctx context.Context) error {
 	err := p.prepareUpgrade(ctx)
 	if err != nil {
@@ -137,7 +147,12 @@ func (p *Postgres) prepareUpgrade(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(p.DropAlternateDataDir(), p.CheckUpgradeSettings(ctx)); err != nil {
+	earlier := p.upgrade.unused()
+	p.upgrade.swapPrepared(nil) // a step that fails may have damaged the directory
+	if earlier == nil {
+		err = p.DropAlternateDataDir()
+	}
+	if err := cmp.Or(err, p.CheckUpgradeSettings(ctx)); err != nil {
 		return err
 	}
 	u := &preparedUpgrade{p: p}
@@ -145,7 +160,8 @@ func (p *Postgres) prepareUpgrade(ctx context.Context) error {
 		return err
 	}
 	// Check that the logical slots can be taken along, run initdb, and have the result load their output plugins.
-	for _, step := range []func(context.Context) error{u.surveySlots, u.InitNew, u.tryPlugins} {
+	initNew := func(ctx context.Context) error { return u.InitNew(ctx, earlier) }
+	for _, step := range []func(context.Context) error{u.surveySlots, initNew, u.tryPlugins} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -172,7 +188,9 @@ func (p *Postgres) Upgrade(ctx context.Context, t cluster.Timeline) (cluster.Upg
 	if err := p.dir.SetPlan(garbagePlan()); err != nil {
 		return cluster.Upgraded{}, err
 	}
-	err = u.run(ctx, t)
+	if err = u.run(ctx, t); err == nil {
+		err = u.Sync()
+	}
 	gone := os.RemoveAll(u.Work)
 	if err != nil {
 		return cluster.Upgraded{}, errors.Join(fmt.Errorf("upgrade the data: %w", err), gone, p.dir.Destroy(p.upgradeDir()))
@@ -257,6 +275,7 @@ func (p *Postgres) AlternateDataDir() (cluster.Upgraded, error) {
 
 // DropAlternateDataDir deletes the alternate data directory, and the leftovers of an upgrade or restore that never began.
 func (p *Postgres) DropAlternateDataDir() error {
+	p.upgrade.swapPrepared(nil)
 	return errors.Join(p.dir.DropAlternate(), p.dir.Destroy(p.upgradeDir()), p.dir.Destroy(p.upgradeSourceDir()),
 		p.dir.Destroy(p.restoreDir()), os.RemoveAll(p.stateFile("upgrade")))
 }

@@ -3,13 +3,13 @@
 package pgctl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/durable"
 )
 
 // A major upgrade normally runs pg_upgrade --link on the primary, which uses up its old data, while a standby keeps
@@ -30,10 +30,12 @@ func CopyUpgradeOf(p *Postgres) CopyUpgrade { return CopyUpgrade{p} }
 // Prepare is PrepareUpgrade, but first checks that both versions of the data fit.
 func (c CopyUpgrade) Prepare(ctx context.Context) error {
 	p := c.p
-	if err := p.DropAlternateDataDir(); err != nil { // what an earlier attempt has left is free space
-		return err
+	source := p.dir.CopyAt(p.upgradeSourceDir())
+	err := source.CheckSpace()
+	if err != nil { // what an earlier call or attempt has left is free space
+		err = cmp.Or(p.DropAlternateDataDir(), source.CheckSpace())
 	}
-	if err := p.dir.CopyAt(p.upgradeSourceDir()).CheckSpace(); err != nil {
+	if err != nil {
 		return err
 	}
 	return p.PrepareUpgrade(ctx)
@@ -52,7 +54,7 @@ func (c CopyUpgrade) Run(ctx context.Context, t cluster.Timeline) (cluster.Upgra
 	// deleted copy no longer tells which files there are its own.
 	err = errors.Join(c.upgradeCopy(ctx, u, t), os.RemoveAll(u.Work), p.dir.Destroy(p.upgradeSourceDir()))
 	if err == nil {
-		err = durable.SyncVolume(p.upgradeDir())
+		err = u.Sync()
 	}
 	if err != nil {
 		return cluster.Upgraded{}, errors.Join(fmt.Errorf("upgrade a copy of the data: %w", err), p.dir.Destroy(p.upgradeDir()))

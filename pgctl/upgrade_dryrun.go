@@ -76,7 +76,7 @@ func (p *Postgres) prepareDryRun(ctx context.Context, user string) error {
 		return err
 	}
 	initialised := make(chan error)
-	go func() { initialised <- target.InitNew(ctx) }()
+	go func() { initialised <- target.InitNew(ctx, p.upgrade.unused()) }()
 	if err = p.copyCatalogs(ctx, copied); err != nil {
 		err = fmt.Errorf("copy the catalogs: %w", err)
 	}
@@ -175,6 +175,7 @@ type catalogExtractor struct {
 	copyWhole map[string]bool // files of relations that are copied with their content
 	count     func(done, total int64)
 	estimate  int64
+	buffer    [32 << 10]byte // for all files: one for each would keep the garbage collector busy
 }
 
 func (s *catalogExtractor) Estimate(bytes int64)              { s.estimate = bytes }
@@ -234,10 +235,11 @@ func (s *catalogExtractor) unpack(t *tar.Reader, location, top string) error {
 }
 
 func (s *catalogExtractor) write(root *os.Root, t io.Reader, h *tar.Header, inData string) error {
-	if err := root.MkdirAll(filepath.Dir(h.Name), 0o700); err != nil {
-		return err
+	const flags = os.O_CREATE | os.O_TRUNC | os.O_WRONLY
+	f, err := root.OpenFile(h.Name, flags, 0o600)
+	if errors.Is(err, os.ErrNotExist) && root.MkdirAll(filepath.Dir(h.Name), 0o700) == nil {
+		f, err = root.OpenFile(h.Name, flags, 0o600)
 	}
-	f, err := root.OpenFile(h.Name, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
@@ -247,7 +249,7 @@ func (s *catalogExtractor) write(root *os.Root, t io.Reader, h *tar.Header, inDa
 		// A sparse file takes no space. In a shorter file, replay would write all blocks before the one that it needs.
 		err = f.Truncate(h.Size)
 	} else {
-		_, err = io.Copy(f, t)
+		_, err = io.CopyBuffer(struct{ io.Writer }{f}, t, s.buffer[:]) // File.ReadFrom would ignore the buffer
 	}
 	return errors.Join(err, f.Close())
 }

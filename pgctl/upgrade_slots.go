@@ -93,7 +93,7 @@ func (u *preparedUpgrade) checkSlots(ctx context.Context, end cluster.Position) 
 }
 
 // run removes the logical slots from the old data, runs pg_upgrade --link, and creates them in the new data. That uses
-// up the old data.
+// up the old data. The new data is durable only after Sync.
 func (u *preparedUpgrade) run(ctx context.Context, t cluster.Timeline) (err error) {
 	for _, name := range slots.LogicalOnDisk(u.Old) {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(u.Old, "pg_replslot", name)))
@@ -113,7 +113,7 @@ func (u *preparedUpgrade) run(ctx context.Context, t cluster.Timeline) (err erro
 			return err
 		}
 	}
-	return errors.Join(durable.Remove(filepath.Join(u.New, "postmaster.opts")), u.Sync())
+	return durable.Remove(filepath.Join(u.New, "postmaster.opts"))
 }
 
 // runOnNew uses a single-user server, which runs no trigger and no worker.

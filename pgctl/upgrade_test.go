@@ -143,6 +143,15 @@ func TestInterruptedUpgrade(t *testing.T) {
 	}
 }
 
+// TestDropForgetsPreparedUpgrade: other data may then take the place of the empty directory, and must not pass for it.
+func TestDropForgetsPreparedUpgrade(t *testing.T) {
+	p := withDataVersion(t, "17")
+	p.upgrade.prepared = &preparedUpgrade{Upgrade: &major.Upgrade{New: p.upgradeDir()}}
+	if err := p.DropAlternateDataDir(); err != nil || p.upgrade.unused() != nil {
+		t.Errorf("the upgrade is still prepared, or: %v", err)
+	}
+}
+
 // TestUpgradeAfterAKill: pg_upgrade refuses data that was not shut down cleanly, or has a prepared transaction. The
 // data must not be marked as garbage in that case.
 func TestUpgradeAfterAKill(t *testing.T) {

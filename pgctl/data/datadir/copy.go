@@ -16,9 +16,10 @@ import (
 	"strings"
 	"syscall"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/bytesize"
-	"github.com/pgquorum/pgquorum/internal/durable"
 	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/pgctl/data/kit"
 	"github.com/pgquorum/pgquorum/pgformat/wal"
@@ -153,6 +154,7 @@ func isRebuilt(name string) bool {
 }
 
 // Make copies the database, which must be cleanly shut down. count gets the bytes that are done, and their total.
+// The copy is not durable: it is deleted after a crash, and its catalogs need never reach the disk.
 func (c Copy) Make(ctx context.Context, count func(done, total int64)) error {
 	m, err := c.d.mover()
 	if err != nil {
@@ -171,12 +173,10 @@ func (c Copy) Make(ctx context.Context, count func(done, total int64)) error {
 	if err := m.mkdir(c.path); err != nil {
 		return err
 	}
-	volumes := []string{c.path} // a path on each file system that is written to
 	err = c.walk(func(name string, info fs.FileInfo) error {
 		to := filepath.Join(c.path, name)
 		switch {
 		case isTablespaceLink(name):
-			volumes = append(volumes, to)
 			return c.linkNewLocation(to)
 		case info.IsDir():
 			return os.Mkdir(to, info.Mode().Perm())
@@ -193,10 +193,7 @@ func (c Copy) Make(ctx context.Context, count func(done, total int64)) error {
 	if err := m.shareOwnFiles(c.path); err != nil { // an extension may read one, but most servers need none
 		c.d.opt.Log.Warn("the copy for the upgrade lacks some of this node's files", "err", err)
 	}
-	for _, dir := range volumes { // now, so that the time limit of pg_upgrade does not depend on the size of the data
-		err = errors.Join(err, durable.SyncVolume(dir))
-	}
-	return err
+	return nil
 }
 
 // linkNewLocation gives a tablespace of the copy an empty directory, as a clone's gets.
@@ -212,8 +209,12 @@ func (c Copy) linkNewLocation(link string) error {
 	return os.Symlink(location, link)
 }
 
-// copyPiece is how much is copied between two looks at the context.
-const copyPiece = 32 << 20
+const (
+	copyPiece = 32 << 20 // how much is copied between two looks at the context
+	// largePiece is the size from which a piece is sent to the disk at once. The disk then works during the copy, and
+	// no backlog of the size of the data delays the syncs of pg_upgrade, which has a time limit.
+	largePiece = 1 << 20
+)
 
 // copyInPieces leaves the copying to the kernel, which shares the blocks where the file system can.
 func copyInPieces(ctx context.Context, from, to string, mode fs.FileMode, copied func(n int64)) error {
@@ -229,6 +230,9 @@ func copyInPieces(ctx context.Context, from, to string, mode fs.FileMode, copied
 	for ctx.Err() == nil {
 		n, err := io.CopyN(target, source, copyPiece)
 		copied(n)
+		if n >= largePiece {
+			_ = unix.SyncFileRange(int(target.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE) // a failed write is left for the sync of the result to report
+		}
 		if errors.Is(err, io.EOF) {
 			return target.Close()
 		}

@@ -45,33 +45,64 @@ type Upgrade struct {
 
 	// Run runs a program in Work, and returns its output. An error includes the last lines.
 	Run func(ctx context.Context, path string, args []string) (string, error)
+
+	emptyWith []string // the options with which initdb has made New; nil before that, and once pg_upgrade has begun
 }
 
-// InitNew runs initdb for the new directory, with the old one's WAL segment size and checksum setting.
-func (u *Upgrade) InitNew(ctx context.Context) error {
-	if err := errors.Join(os.RemoveAll(u.New), os.RemoveAll(u.Work), os.MkdirAll(u.Work, 0o700)); err != nil {
+// InitNew makes the new directory, with the old one's WAL segment size and checksum setting. If an earlier upgrade, which
+// may be nil, has such a directory and has not used it, that is kept or copied, which takes a fraction of initdb's time.
+func (u *Upgrade) InitNew(ctx context.Context, earlier *Upgrade) error {
+	if err := errors.Join(os.RemoveAll(u.Work), os.MkdirAll(u.Work, 0o700)); err != nil {
 		return err
 	}
-	c, err := wal.ReadControl(u.Old)
+	options, err := u.initdbOptions()
 	if err != nil {
 		return err
 	}
-	args := []string{"--pgdata=" + u.New, "--username=" + u.User, "--auth=trust", "--no-sync", "--wal-segsize=" + strconv.Itoa(int(c.WALSegmentSize>>20))}
+	switch {
+	case !earlier.isEmptyWith(options):
+		if err = os.RemoveAll(u.New); err == nil {
+			_, err = u.Run(ctx, filepath.Join(u.NewBin, "initdb"), append([]string{"--pgdata=" + u.New}, options...))
+		}
+	case earlier.New != u.New:
+		if err = errors.Join(os.RemoveAll(u.New), os.Mkdir(u.New, 0o700)); err == nil {
+			err = os.CopyFS(u.New, os.DirFS(earlier.New))
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("make a new data directory: %w", err)
+	}
+	u.emptyWith = options
+	return nil
+}
+
+func (u *Upgrade) isEmptyWith(options []string) bool {
+	if u == nil || !slices.Equal(u.emptyWith, options) {
+		return false
+	}
+	_, err := wal.ReadControl(u.New) // the deletion of a data directory begins with this file
+	return err == nil
+}
+
+func (u *Upgrade) initdbOptions() ([]string, error) {
+	c, err := wal.ReadControl(u.Old)
+	if err != nil {
+		return nil, err
+	}
+	args := []string{"--username=" + u.User, "--auth=trust", "--no-sync", "--wal-segsize=" + strconv.Itoa(int(c.WALSegmentSize>>20))}
 	switch {
 	case c.DataChecksums:
 		args = append(args, "--data-checksums")
 	case pgmajors.ChecksumsByDefault.In(u.Major):
 		args = append(args, "--no-data-checksums")
 	}
-	if _, err = u.Run(ctx, filepath.Join(u.NewBin, "initdb"), args); err != nil {
-		return fmt.Errorf("make a new data directory: %w", err)
-	}
-	return nil
+	return args, nil
 }
 
 // Link runs pg_upgrade --link. The directories then share their relation files, so only one of them may ever be used.
 // The new one begins on timeline t. It is durable only after Sync.
 func (u *Upgrade) Link(ctx context.Context, t cluster.Timeline) error {
+	u.emptyWith = nil
 	return u.withoutAutoConf(func() error { return u.link(ctx, t) })
 }
 

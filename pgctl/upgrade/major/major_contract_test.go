@@ -56,7 +56,9 @@ func TestContractUpgrade(t *testing.T) {
 			}
 			return strings.ReplaceAll(string(out), "checksum", "Prüfsumme"), err // the image's language may be any
 		}
-		if err := u.InitNew(t.Context()); err != nil {
+		first := *u
+		first.New = filepath.Join(l.Dir, "first") // the upgrade gets a copy, as a dry run does
+		if err := errors.Join(first.InitNew(t.Context(), nil), u.InitNew(t.Context(), &first)); err != nil {
 			t.Fatal(err)
 		}
 		if err := u.Link(t.Context(), 2); err != nil {
