@@ -163,6 +163,9 @@ func writeKit(ctx context.Context, state string, major int, name *string, fill f
 		return err
 	}
 	root, of := filepath.Join(kits, "new"), filepath.Join(kits, strconv.Itoa(major))
+	if *name != "" && fsinfo.Resolves(filepath.Join(of, *name, manifestFile)) { // the previous lock holder wrote the same kit
+		return removeOthers(of, *name)
+	}
 	defer func() { _ = os.RemoveAll(root) }()
 	err = os.RemoveAll(root)
 	if err == nil {
@@ -179,7 +182,7 @@ func writeKit(ctx context.Context, state string, major int, name *string, fill f
 	}
 	if err == nil {
 		err = durable.Rename(root, filepath.Join(of, *name))
-		if errors.Is(err, fs.ErrExist) { // the previous lock holder wrote the same kit
+		if errors.Is(err, fs.ErrExist) { // a received kit has its name only now
 			return nil
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
 // image makes the files of a Postgres, in Debian's layout.
@@ -102,6 +103,48 @@ func TestSave(t *testing.T) {
 	}
 	if _, err := os.Lstat(filepath.Join(kit, "lent/libicu.so.76")); err == nil {
 		t.Error("the kit's library overrides the image's")
+	}
+}
+
+// TestNewContainer: it has the same image, although it has written our extension at another time.
+func TestNewContainer(t *testing.T) {
+	i, root := image(t)
+	state, now := t.TempDir(), time.Now()
+	rewrite := func(names ...string) {
+		now = now.Add(time.Hour)
+		for _, name := range names {
+			path := filepath.Join(root, "usr/share/postgresql/17", name)
+			if err := errors.Join(os.WriteFile(path, nil, 0o644), os.Chtimes(path, now, now)); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	rewrite("pgquorum.control", "pgquorum--5.sql", "other.control")
+	save(t, state, i)
+	if rewrite("pgquorum.control", "pgquorum--5.sql"); save(t, state, i) {
+		t.Error("the same image is saved again")
+	}
+	if rewrite("pgquorum--6.sql"); !save(t, state, i) {
+		t.Error("a new version of our extension is not saved")
+	}
+	if rewrite("other.control"); !save(t, state, i) {
+		t.Error("another image is not saved")
+	}
+}
+
+// TestSaveTwice: a process that has waited for the lock does not copy what another has saved meanwhile.
+func TestSaveTwice(t *testing.T) {
+	state, name, copies := t.TempDir(), "same", 0
+	for range 2 {
+		if err := writeKit(t.Context(), state, 17, &name, func(root *os.Root) error {
+			copies++
+			return root.WriteFile(manifestFile, nil, 0o600)
+		}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if copies != 1 {
+		t.Errorf("%d copies", copies)
 	}
 }
 
@@ -243,20 +286,6 @@ func TestReplace(t *testing.T) {
 	if found, _ := filepath.Glob(filepath.Join(state, Dir, "*", "*")); len(found) != 1 {
 		t.Errorf("left behind: %q in %s", found, root)
 	}
-}
-
-// TestSaveTwice: another process wrote the same kit after this one checked for it.
-func TestSaveTwice(t *testing.T) {
-	state := t.TempDir()
-	first, _ := image(t)
-	second := first
-	second.Run = func(ctx context.Context, name string, args ...string) (string, error) {
-		if name == "ldd" {
-			save(t, state, first)
-		}
-		return first.Run(ctx, name, args...)
-	}
-	save(t, state, second)
 }
 
 // TestInterruptedUpdate: a Save that was killed while it deleted the kit of an earlier minor release leaves nothing that

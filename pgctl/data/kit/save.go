@@ -92,11 +92,7 @@ func Save(ctx context.Context, state string, i Image) (saved bool, err error) {
 	if fsinfo.Resolves(filepath.Join(of, name, manifestFile)) {
 		return false, removeOthers(of, name) // an interrupted Save may have left the kit of an earlier image
 	}
-	libraries, err := i.libraries(ctx, files)
-	if err == nil {
-		err = writeKit(ctx, state, i.major, &name, func(root *os.Root) error { return i.copy(ctx, root, files, libraries) })
-	}
-	if err != nil {
+	if err := writeKit(ctx, state, i.major, &name, func(root *os.Root) error { return i.copy(ctx, root, files) }); err != nil {
 		return false, fmt.Errorf("save postgres %d for newer images: %w", i.major, err)
 	}
 	return true, nil
@@ -126,7 +122,7 @@ func (i Image) files() (out []file, name string, err error) {
 			return nil
 		}
 		if err == nil {
-			fmt.Fprintln(id, path, info.Size(), info.ModTime().UnixNano())
+			fmt.Fprintln(id, path, info.Size(), imageTime(info))
 			out = append(out, file{path, info.Size()})
 		}
 		return err
@@ -148,6 +144,14 @@ func (i Image) files() (out []file, name string, err error) {
 		}))
 	}
 	return out, strconv.FormatUint(id.Sum64(), 16), err
+}
+
+// imageTime is a file's time in the image. Our extension has none: each new container writes it, under the names of its version.
+func imageTime(info fs.FileInfo) int64 {
+	if name := info.Name(); name == "pgquorum.control" || strings.HasPrefix(name, "pgquorum--") {
+		return 0
+	}
+	return info.ModTime().UnixNano()
 }
 
 // findDir returns the first of dirs, relative to bin, that contains the named file.
@@ -219,7 +223,11 @@ func (i Image) ldd(ctx context.Context, paths []string) (string, error) {
 	return strings.Join(out, ""), err
 }
 
-func (i Image) copy(ctx context.Context, root *os.Root, files []file, libraries []string) error {
+func (i Image) copy(ctx context.Context, root *os.Root, files []file) error {
+	libraries, err := i.libraries(ctx, files)
+	if err != nil {
+		return err
+	}
 	for _, path := range libraries {
 		info, err := os.Stat(path)
 		if err != nil {
