@@ -14,6 +14,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/internal/fsinfo"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/internal/proc"
@@ -22,7 +24,7 @@ import (
 
 const (
 	kitPollInterval = 250 * time.Millisecond
-	kitPatience     = 30 * time.Second // for a serving primary
+	kitPatience     = 30 * time.Second // for a settled cluster
 	kitRecheck      = 10 * time.Second // after a start, until a kit is compared with the image
 	kitFirstRetry   = 10 * time.Second
 	kitLastRetry    = time.Hour
@@ -32,7 +34,7 @@ const (
 // image of another major version at any time, and cannot start the data without them.
 type kitSaver struct {
 	running func() bool // this node's Postgres
-	serving func() bool // the cluster's primary
+	settled func() bool // a primary serves, and the cluster has no newcomer
 	save    func(context.Context) error
 	log     *slog.Logger
 	delay   time.Duration // before the first attempt
@@ -44,13 +46,23 @@ func (n *node) kitComponents() []component {
 	if n.server == nil { // a witness has no data
 		return nil
 	}
-	serving := func() bool { return apiNode{n}.View().ServingPrimary() != 0 }
-	k := &kitSaver{running: n.pg.Running, serving: serving, save: n.runKitCommand, log: n.log}
+	settled := func() bool {
+		v := apiNode{n}.View()
+		return v.ServingPrimary() != 0 && !hasNewcomer(v)
+	}
+	k := &kitSaver{running: n.pg.Running, settled: settled, save: n.runKitCommand, log: n.log}
 	// The copy of an earlier image runs the data too, so the clients that return after a restart go first.
 	if _, data := n.server.pg.Majors(); fsinfo.HasEntry(filepath.Join(n.opt.Postgres.StateDir, kit.Dir, strconv.Itoa(data))) {
 		k.delay = kitRecheck
 	}
 	return []component{{"kit", infallible(k.run)}}
+}
+
+// hasNewcomer reports whether a linked member is on its way into the durability set.
+func hasNewcomer(v *view.View) bool {
+	return slices.ContainsFunc(v.State.Members, func(m cluster.Member) bool {
+		return !m.Witness && !m.Learner && v.Linked(m.Inc) && !slices.Contains(v.State.D.Set, m.Inc)
+	})
 }
 
 // run returns when the kit is saved, or when ctx ends. Clients wait during a restart, so no stop waits for the copy.
@@ -66,14 +78,14 @@ func (k *kitSaver) run(ctx context.Context) {
 	}
 }
 
-// awaitTurn waits until Postgres runs here and no failover needs the disk. It returns false if ctx ends first.
+// awaitTurn waits until Postgres runs here and no failover or clone needs the disk. It returns false if ctx ends first.
 func (k *kitSaver) awaitTurn(ctx context.Context) bool {
 	for ; ctx.Err() == nil; poll.Sleep(ctx, kitPollInterval) {
 		if !k.running() {
 			continue
 		}
 		k.ran += kitPollInterval
-		if k.serving() || k.ran > kitPatience {
+		if k.settled() || k.ran > kitPatience {
 			return true
 		}
 	}

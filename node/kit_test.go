@@ -9,6 +9,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
 // TestKitSaver: the binaries are saved as early as possible, but not during a failover, and never delay an exit (PROTOCOL 20.1).
@@ -35,7 +38,7 @@ func TestKitSaver(t *testing.T) {
 			var saved []time.Duration
 			k := kitSaver{
 				running: func() bool { return time.Since(began) >= c.runs },
-				serving: func() bool { return time.Since(began) >= c.serves },
+				settled: func() bool { return time.Since(began) >= c.serves },
 				log:     slog.New(slog.DiscardHandler),
 				delay:   c.delay,
 			}
@@ -59,5 +62,27 @@ func TestKitSaver(t *testing.T) {
 				t.Errorf("%s: saved at %v, and returned at %s", name, saved, took)
 			}
 		})
+	}
+}
+
+// TestKitYieldsToNewcomers: redundancy comes before the copy, but a node that will not enter the set does not delay it.
+func TestKitYieldsToNewcomers(t *testing.T) {
+	for name, c := range map[string]struct {
+		member cluster.Member
+		linked bool
+		want   bool
+	}{
+		"a newcomer":     {linked: true},
+		"an absent node": {want: true},
+		"a read replica": {member: cluster.Member{Learner: true}, linked: true, want: true},
+		"a witness":      {member: cluster.Member{Witness: true}, linked: true, want: true},
+	} {
+		c.member.Inc = 2
+		v := &view.View{Self: 1, Peers: []view.Peer{{Inc: 2, Linked: c.linked}}, State: &cluster.State{
+			Members: []cluster.Member{{Inc: 1}, c.member}, D: cluster.Durability{Set: []cluster.Incarnation{1}},
+		}}
+		if got := !hasNewcomer(v); got != c.want {
+			t.Errorf("%s: the copy may begin: %t", name, got)
+		}
 	}
 }
