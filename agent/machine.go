@@ -323,6 +323,9 @@ func (m *Machine) setState(s *cluster.State) {
 	if !isFirst && m.isPrimary() && newestConfig(old) != newestConfig(s) {
 		m.resetLease(max(m.lease.before, m.lease.Ends(old.Voters())))
 	}
+	if !isFirst {
+		m.expediteMembership(old)
+	}
 	// The change of durability that Postgres has carried out may have been committed by now, or reverted.
 	if settled := m.node.settled; settled != nil {
 		if d, pending := s.ListedD(); !pending || !settled.X.Equal(d) {
@@ -331,6 +334,21 @@ func (m *Machine) setState(s *cluster.State) {
 	}
 	if primary := s.Member(s.Primary()); primary != nil {
 		m.peers.dropEvidence(primary.Inc, primary.Boot)
+	}
+}
+
+// expediteMembership lets the next step of a change of members follow at once when raft has applied one. The intervals between
+// proposals are for those that may be lost.
+func (m *Machine) expediteMembership(old *cluster.State) {
+	membersChanged := len(old.Members) != len(m.st.Members) || newestConfig(old) != newestConfig(m.st)
+	isConfirmed := !old.VotersConfirmed() && m.st.VotersConfirmed()
+	isSettled := old.Pending != nil && m.st.Pending == nil
+	if membersChanged {
+		delete(m.lastDone, "conf")
+		delete(m.lastDone, "confirm_voters")
+	}
+	if membersChanged || isConfirmed || isSettled {
+		delete(m.lastDone, "membership")
 	}
 }
 

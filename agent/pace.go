@@ -299,7 +299,7 @@ func (m *Machine) PollInterval() (bool, time.Duration) {
 	switch {
 	case !m.pg.Running || m.suspended():
 		return false, 0
-	case m.backups.awaitsPoll():
+	case m.backups.awaitsPoll(), m.awaitsNewSender():
 		return true, Beat
 	case m.unused():
 		return true, unusedPollInterval
@@ -309,6 +309,26 @@ func (m *Machine) PollInterval() (bool, time.Duration) {
 	// During a change, polls begin at each beat, and thin out as the wait lasts.
 	interval := poll.Interval(Beat, m.now-m.pace.waitingSince).Truncate(Beat)
 	return true, min(interval, idlePollInterval)
+}
+
+// awaitsNewSender reports whether this primary expects the WAL sender of a node outside the durability set. That node advances
+// only when a poll here has seen it stream (PROTOCOL 9.6).
+func (m *Machine) awaitsNewSender() bool {
+	if !m.node.serving || m.starving() {
+		return false
+	}
+	return slices.ContainsFunc(m.peers, func(p *peer) bool {
+		mb := m.st.Member(p.inc)
+		if mb == nil || mb.Learner || m.st.InSets(p.inc) || !m.present(p) {
+			return false
+		}
+		isAboutToStream := p.status.Streaming || p.status.Task == string(TaskStartStandby)
+		isItsSender := func(s cluster.Sender) bool {
+			return s.State == "streaming" && s.App == cluster.SyncName(mb.Name, mb.Inc, m.epoch())
+		}
+		hasSender := slices.ContainsFunc(m.pg.Senders, isItsSender)
+		return isAboutToStream && !hasSender
+	})
 }
 
 // yields reports whether work that can wait should do so, because a new primary is about to serve or has just begun.

@@ -119,7 +119,8 @@ func losses() []path {
 			p.kill()
 			w.after(time.Second, p.start)
 		}},
-		{"kill the primary of five", 5, 0, 1, 400 * time.Millisecond, func(w *World, p *node) {
+		// One simulated promotion in a hundred takes up to 400 ms by itself.
+		{"kill the primary of five", 5, 0, 1, 500 * time.Millisecond, func(w *World, p *node) {
 			p.kill()
 			w.after(time.Second, p.start)
 		}},

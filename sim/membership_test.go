@@ -143,6 +143,27 @@ func TestGrow(t *testing.T) {
 	}
 }
 
+// TestTwoJoinAtOnce: the second of two newcomers does not wait for the interval at which a lost proposal is repeated.
+func TestTwoJoinAtOnce(t *testing.T) {
+	for seed := range uint64(4) {
+		g := newMemberOperator(t, Options{Seed: seed + 1, Data: 3, Later: 2, Clients: 1})
+		newcomers := g.nodes[1:]
+		for _, n := range newcomers {
+			g.must(g.ask(g.nodes[0], cluster.OpAdd, n.name))
+		}
+		for _, n := range newcomers {
+			n.nonMember = false
+			n.start()
+		}
+		for i, limit := range []time.Duration{time.Minute, 700 * time.Millisecond} {
+			if ok, err := g.Until(limit, func() bool { return len(g.check.newest.Members) >= 2+i }); !ok || err != nil {
+				t.Fatalf("seed %d: newcomer %d is no member after %s: %v\n%s", g.opt.Seed, i+1, limit, err, g.Tail())
+			}
+		}
+		g.healthy()
+	}
+}
+
 // TestAbsentNodeMissesAdd: a node that has seen a name removed is cut off while that name is added again. It must rejoin
 // although the newcomer leads raft.
 func TestAbsentNodeMissesAdd(t *testing.T) {
