@@ -34,7 +34,7 @@ import (
 // owner.
 
 const (
-	leavePoll     = 100 * time.Millisecond
+	leavePoll     = 10 * time.Millisecond
 	nodeStartWait = 15 * time.Second
 )
 

@@ -167,7 +167,7 @@ func (s Standalone) Release(ctx context.Context) (notes []string, err error) {
 	// lost its objects and privileges in every database.
 	roles := "SELECT oid::regrole::text FROM pg_roles WHERE oid <> 10 AND rolname IN ('" + conf.LocalRole + "', " + conf.QuoteLiteral(p.opt.ReplUser) + ")"
 	disown := tryEachSQL(roles, "REASSIGN OWNED BY %1$s TO SESSION_USER; DROP OWNED BY %1$s")
-	databases, err := s.databasesToClean(ctx, roles)
+	databases, hasRaised, err := s.findRemains(ctx, roles)
 	if err != nil {
 		return nil, fmt.Errorf("list the databases: %w", err)
 	}
@@ -183,7 +183,10 @@ func (s Standalone) Release(ctx context.Context) (notes []string, err error) {
 			notes = append(notes, fmt.Sprintf("the extension pgquorum stays in database %q: DROP EXTENSION pgquorum names what depends on it", db))
 		}
 	}
-	if _, err := s.run(ctx, "", changeDefaultsSQL(raisedDefaultsSQL)+"\n"); exitedByItself(err) {
+	if hasRaised {
+		_, err = s.run(ctx, "", changeDefaultsSQL(raisedDefaultsSQL)+"\n")
+	}
+	if exitedByItself(err) {
 		notes = append(notes, fmt.Sprintf("roles and databases whose synchronous_commit was local or remote_write keep on: %q", err))
 	} else if err != nil {
 		return nil, err
@@ -200,20 +203,27 @@ func (s Standalone) Release(ctx context.Context) (notes []string, err error) {
 	return append(notes, s.placeholderNotes()...), s.removeFiles()
 }
 
-// databasesToClean lists those in which the roles of a query have objects or privileges, or that may have our extension. Each
-// takes a server of its own, while the database is down.
-func (s Standalone) databasesToClean(ctx context.Context, roles string) (names []string, err error) {
-	concernsRoles := "EXISTS (SELECT FROM pg_shdepend WHERE dbid = d.oid AND refclassid = 'pg_authid'::regclass AND refobjid::regrole::text IN (" + roles + "))"
+// findRemains lists the databases in which the roles of a query have objects or privileges, or that may have our extension. It
+// also reports whether a default of synchronous_commit is raised. Each of these takes a server of its own, while the database is
+// down. The roles lose what they have in the database of this server when they are dropped.
+func (s Standalone) findRemains(ctx context.Context, roles string) (databases []string, hasRaised bool, err error) {
+	const raised = "raised"
+	concernsRoles := "datname <> current_database() AND " +
+		"EXISTS (SELECT FROM pg_shdepend WHERE dbid = d.oid AND refclassid = 'pg_authid'::regclass AND refobjid::regrole::text IN (" + roles + "))"
 	answers, err := s.run(ctx, "", "SELECT "+answerSQL("concat_ws(' ', oid, "+concernsRoles+", datname)")+
-		" FROM pg_database d WHERE datname <> 'template0' AND datconnlimit <> -2\n")
+		" FROM pg_database d WHERE datname <> 'template0' AND datconnlimit <> -2\n"+
+		"SELECT "+answerSQL("'"+raised+"'")+" WHERE EXISTS ("+raisedDefaultsSQL+")\n")
 	for _, answer := range answers {
 		oid, rest, _ := strings.Cut(answer, " ")
 		hasObjects, name, _ := strings.Cut(rest, " ")
-		if hasObjects != "f" || s.mayHaveExtension(oid) {
-			names = append(names, name)
+		switch {
+		case answer == raised:
+			hasRaised = true
+		case hasObjects != "f" || s.mayHaveExtension(oid):
+			databases = append(databases, name)
 		}
 	}
-	return names, err
+	return databases, hasRaised, err
 }
 
 // mayHaveExtension looks into the file of a stopped database's pg_extension, where names are stored as they are. Without

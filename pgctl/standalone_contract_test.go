@@ -29,6 +29,7 @@ func TestContractRelease(t *testing.T) {
 	w.exec(c, `CREATE DATABASE "-o'dd ü" OWNER pgquorum_local`)
 	w.exec(c, "SELECT pg_create_physical_replication_slot('mine')")
 	w.exec(c, "CREATE TABLE t AS SELECT 'kept' x; ALTER TABLE t OWNER TO pgquorum_local")
+	w.exec(w.connectAs(a, "u", templateDB, "options='-c synchronous_commit=local'"), "GRANT USAGE ON SCHEMA public TO pgquorum_local")
 	w.exec(c, "ALTER ROLE u SET synchronous_commit = local")
 	if raised, err := CommitDefaultsOf(a.Postgres).Raise(w.ctx); err != nil || !raised {
 		t.Fatal(raised, err)
@@ -72,13 +73,14 @@ func TestContractReleaseSkipsCleanDatabases(t *testing.T) {
 		w.exec(c, "CREATE DATABASE "+name+" TEMPLATE template0")
 		w.exec(w.connectAs(a, "postgres", name, local), statement)
 	}
+	w.exec(w.connectAs(a, "postgres", templateDB, local), "GRANT USAGE ON SCHEMA public TO pgquorum_local") // the last server runs there
 	w.must(a.Kill())
 	w.must(a.Gone(w.ctx))
 	w.waitFor("the exit", func() bool { return !a.Running() })
-	names, err := StandaloneOf(a.Postgres).databasesToClean(w.ctx, "SELECT 'pgquorum_local'")
+	names, hasRaised, err := StandaloneOf(a.Postgres).findRemains(w.ctx, "SELECT 'pgquorum_local'")
 	names = slices.DeleteFunc(names, func(name string) bool { return name == "postgres" })
-	if slices.Sort(names); err != nil || !slices.Equal(names, []string{"extended", "granted", "rewritten"}) {
-		t.Error(names, err)
+	if slices.Sort(names); err != nil || hasRaised || !slices.Equal(names, []string{"extended", "granted", "rewritten"}) {
+		t.Error(names, hasRaised, err)
 	}
 }
 
