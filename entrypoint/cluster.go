@@ -197,7 +197,8 @@ func (m *member) runNode(ctx context.Context, stop, reload <-chan struct{}) (cod
 	opt.Postgres.ManualReindex = !m.cfg.Reindex
 	opt.Stop, opt.Reload = stop, reload
 	// lastEnd is the end of a cluster that this volume has left, which the node tells to members that have missed it.
-	opt.LastEnd, opt.Left = m.lastEnd, func() { left = true }
+	opt.LastEnd, opt.Secrets = m.lastEnd, m.secrets
+	opt.Left = func(k *secrets.Keeper) { left, m.secrets = true, k }
 	opt.Grown = func() { m.hasGrown = true }
 	code = node.Run(ctx, opt)
 	return code, left

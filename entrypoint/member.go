@@ -46,6 +46,7 @@ type member struct {
 	logQueue *logqueue.Queue
 	children *proc.Children
 	reread   secrets.Source        // reads the secret files again
+	secrets  *secrets.Keeper       // of the node that has left its cluster in this process; nil: none has
 	report   func(guardian.Report) // only in place
 
 	lock          volumeLock

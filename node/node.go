@@ -70,7 +70,10 @@ type Options struct {
 	Reincarnate func() (cluster.Incarnation, error) // gives the volume a new incarnation, for the next start; may be nil
 
 	LastEnd *cluster.Demotion // of the cluster that the volume has left; nil: none
-	Left    func()            // called before Run returns if pgquorum leave has ended the cluster; may be nil
+
+	// Left is called before Run returns if pgquorum leave has ended the cluster. It may be nil.
+	Left    func(*secrets.Keeper)
+	Secrets *secrets.Keeper // what Left has got in this process, which spares the stretching; nil: those of Config
 
 	Grown  func()                // called before Run returns if it has adopted the data of a node in place
 	Report func(guardian.Report) // called before Run returns on a node in place
@@ -173,7 +176,7 @@ func Now() time.Duration {
 // Run runs a member until it stops, and returns the exit code of PID 1. If its cluster is demoted to a standby cluster,
 // the node starts again as a part of that, in the same process.
 func Run(ctx context.Context, opt Options) int {
-	var reloaded *secrets.Keeper // a demotion must not bring back the secrets of the start
+	reloaded := opt.Secrets // a demotion must not bring back the secrets of the start
 	for {
 		n := &node{opt: opt, secrets: reloaded, log: opt.Log, fatal: make(chan error, 8), configChanged: make(chan struct{}, 1),
 			backupAdvanced: make(chan struct{}, 1)}
@@ -182,7 +185,7 @@ func Run(ctx context.Context, opt Options) int {
 		}
 		if n.demotion.left { // pgquorum leave has ended the cluster, so no standby cluster follows
 			if opt.Left != nil {
-				opt.Left()
+				opt.Left(n.secrets)
 			}
 			return exitOK
 		}

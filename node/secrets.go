@@ -33,9 +33,11 @@ const rotationInterval = 500 * time.Millisecond
 
 func (s nodeSecrets) open() (err error) {
 	n := s.n
-	if n.secrets == nil {
-		n.secrets, err = secrets.New(n.opt.Agent.Name, n.opt.Config, n.opt.Reread, n.opt.Postgres.StateDir, n.log)
+	if n.secrets != nil {
+		n.secrets.UseDir(n.opt.Postgres.StateDir) // a node that has left must not write to its volume
+		return nil
 	}
+	n.secrets, err = secrets.New(n.opt.Agent.Name, n.opt.Config, n.opt.Reread, n.opt.Postgres.StateDir, n.log)
 	return err
 }
 

@@ -69,6 +69,13 @@ func New(name cluster.NodeName, cfg config.Config, source Source, dir string, lo
 	return k, k.adopt(&cfg)
 }
 
+// UseDir replaces the directory that New has got.
+func (k *Keeper) UseDir(dir string) {
+	k.changing.Lock()
+	defer k.changing.Unlock()
+	k.stretched = stretchedKeys(dir)
+}
+
 // Current never waits.
 func (k *Keeper) Current() *Set { return k.current.Load() }
 

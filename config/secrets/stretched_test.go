@@ -50,3 +50,21 @@ func TestStretchedKeys(t *testing.T) {
 		t.Error("another secret gets the key of the first")
 	}
 }
+
+// TestUseDir: a node that has left its cluster keeps its keys, and writes none to the volume any more.
+func TestUseDir(t *testing.T) {
+	volume, container := t.TempDir(), t.TempDir()
+	k, err := New("a", config.Config{}, nil, volume, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	k.UseDir(container)
+	if err := k.adopt(&config.Config{Secret: "6d0b1c2f9ae84735b1f06c9d2e7a58434f1be0a97c6d5238"}); err != nil {
+		t.Fatal(err)
+	}
+	onVolume, _ := os.ReadDir(volume)
+	inContainer, _ := os.ReadDir(container)
+	if len(onVolume) > 0 || len(inContainer) == 0 {
+		t.Errorf("the volume has %v, and the container %v", onVolume, inContainer)
+	}
+}
