@@ -70,7 +70,7 @@ func (e imageEntrypoint) emulateGosu(spec *proc.Spec, dataDir string) error {
 	}
 	user, err := findUser(os.ReadFile)
 	if err == nil {
-		err = user.makeDatabaseDirs(dataDir, config.Lookup(env, "POSTGRES_INITDB_WALDIR"), everything)
+		err = user.makeDatabaseDirs(dataDir, config.Lookup(env, "POSTGRES_INITDB_WALDIR"))
 	}
 	spec.Env = withHome(env, user.Home)
 	spec.Credential = &syscall.Credential{Uid: uint32(user.UID), Gid: uint32(user.GID)}
@@ -131,7 +131,7 @@ func ensureDatabase(ctx context.Context, args, env []string, in invocation) ([]s
 	}
 	user, err := findUser(os.ReadFile)
 	if err == nil {
-		err = user.makeDatabaseDirs(dataDir, config.Lookup(env, "POSTGRES_INITDB_WALDIR"), everything)
+		err = user.makeDatabaseDirs(dataDir, config.Lookup(env, "POSTGRES_INITDB_WALDIR"))
 	}
 	if err == nil && os.Geteuid() == 0 {
 		env = withHome(env, user.Home)

@@ -92,7 +92,7 @@ func runGuardian(ctx context.Context, in invocation) int {
 	warn := func(format string, a ...any) { fmt.Fprintf(in.stderr, "pgquorum: "+format+"\n", a...) }
 	v, user := findVolume(in.env), unprivilegedUser()
 	if os.Geteuid() == 0 { // no script of the image has run
-		err := cmp.Or(user.makeDatabaseDirs(v.layout.DataDir, config.Lookup(in.env, "POSTGRES_INITDB_WALDIR"), everything), user.dropPrivileges())
+		err := cmp.Or(user.makeDatabaseDirs(v.layout.DataDir, config.Lookup(in.env, "POSTGRES_INITDB_WALDIR")), user.dropPrivileges())
 		if err != nil {
 			warn("error: %v", err)
 			return exitFailure

@@ -196,12 +196,12 @@ func (c *leaveClient) restoreOwner(home *origin.Origin) error {
 	owner := osUser{Name: strconv.Itoa(home.UID), UID: home.UID}
 	for dir := filepath.Dir(home.Dir); config.Inside(dir, mount); dir = filepath.Dir(dir) {
 		if info, err := os.Stat(dir); err == nil && ownerUID(info) == unprivilegedUser().UID { // the adoption has taken it
-			if err := owner.chown(dir, itselfOnly); err != nil {
+			if err := owner.chown(dir, false); err != nil {
 				return err
 			}
 		}
 	}
-	return owner.chown(home.Dir, everything)
+	return owner.chown(home.Dir, true)
 }
 
 func (c *leaveClient) report() {

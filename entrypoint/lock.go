@@ -117,14 +117,14 @@ func (m *member) lockVolume(ctx context.Context) error {
 	}
 	// Adopt is the directory of a single server's data that this node is to take over.
 	if m.old.Adopt != "" { // the volume may belong to another image's user, and root may lack CAP_DAC_OVERRIDE
-		if err := m.user.chown(filepath.Dir(m.stateDir), itselfOnly); err != nil {
+		if err := m.user.chown(filepath.Dir(m.stateDir), false); err != nil {
 			return err
 		}
 	}
 	if err := m.user.makeDir(m.stateDir, 0o700); err != nil {
 		return fmt.Errorf("%w: %w (as user id %d, for which the volume has to be writable)", errEnvironment, err, os.Geteuid())
 	}
-	if err := m.user.chown(m.stateDir, everything); err != nil {
+	if err := m.user.chown(m.stateDir, true); err != nil {
 		return err
 	}
 	info, err := os.Stat(m.stateDir)

@@ -208,10 +208,10 @@ func (m *member) makeDirectories() error {
 			m.log.Warn("configuration", "reason", "no clone can be created next to the data directory: "+err.Error())
 		}
 	}
-	if err := m.user.makeDatabaseDirs(m.dataDir, m.cfg.Postgres.InitdbWALDir, m.user.changedDatabases(m.dataDir)); err != nil {
+	if err := m.user.makeDatabaseDirs(m.dataDir, m.cfg.Postgres.InitdbWALDir); err != nil {
 		return err
 	}
-	if err := m.user.chown(m.old.Adopt, everything); err != nil { // a single server's data that is to be adopted
+	if err := m.user.chown(m.old.Adopt, true); err != nil { // a single server's data that is to be adopted
 		return err
 	}
 	if !m.tryRunDir(runtimeDir) {

@@ -8,9 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -71,33 +69,12 @@ func (u osUser) makeDir(path string, perm os.FileMode) error {
 			return fmt.Errorf("make directory %s: %w", path, err)
 		}
 	}
-	return u.chown(path, itselfOnly)
+	return u.chown(path, false)
 }
 
-// A reach says whether a chown goes on to the entries of a directory.
-type reach func(dir fs.FileInfo) bool
-
-func itselfOnly(fs.FileInfo) bool { return false }
-func everything(fs.FileInfo) bool { return true }
-
-// changedDatabases reaches all of a data directory, but for the databases' directories that Postgres has left as they are. Those
-// have nearly all of the files. A chown -R, a copy or a new file gives such a directory a later ctime than the last checkpoint.
-func (u osUser) changedDatabases(dataDir string) reach {
-	control, err := os.Lstat(filepath.Join(dataDir, "global", "pg_control"))
-	if err != nil {
-		return everything
-	}
-	return func(dir fs.FileInfo) bool {
-		isDatabase := strings.Trim(dir.Name(), "0123456789") == ""
-		changed := time.Unix(dir.Sys().(*syscall.Stat_t).Ctim.Unix())
-		isAsLeft := ownerUID(dir) == u.UID && changed.Before(control.ModTime())
-		return !isDatabase || !isAsLeft
-	}
-}
-
-// chown makes the user the owner of a path, and of what is in reach below it. It does nothing unless we are root. The group is
+// chown makes the user the owner of a path, recursively if all is set. It does nothing unless we are root. The group is
 // kept, as in the base image. A missing path is not an error.
-func (u osUser) chown(path string, below reach) error {
+func (u osUser) chown(path string, all bool) error {
 	if os.Geteuid() != 0 || path == "" {
 		return nil
 	}
@@ -106,7 +83,7 @@ func (u osUser) chown(path string, below reach) error {
 	if err == nil {
 		_, err = root.Lstat(name)
 		if reached = err == nil; reached {
-			err = u.chownIn(root, name, below)
+			err = u.chownIn(root, name, all)
 		}
 		err = errors.Join(err, root.Close())
 	}
@@ -122,12 +99,12 @@ func (u osUser) chown(path string, below reach) error {
 	return nil
 }
 
-func (u osUser) chownIn(root *os.Root, name string, below reach) error {
+func (u osUser) chownIn(root *os.Root, name string, all bool) error {
 	info, err := root.Lstat(name)
 	if err == nil && ownerUID(info) != u.UID {
 		err = root.Lchown(name, u.UID, -1)
 	}
-	if err != nil || !info.IsDir() || !below(info) {
+	if err != nil || !all || !info.IsDir() {
 		return err
 	}
 	dir, names, err := openListed(root, name)
@@ -139,7 +116,7 @@ func (u osUser) chownIn(root *os.Root, name string, below reach) error {
 	}
 	defer func() { _ = dir.Close() }() // it was only read
 	for _, entry := range names {
-		if err := u.chownIn(dir, entry, below); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := u.chownIn(dir, entry, all); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("in %s: %w", name, err)
 		}
 	}
@@ -164,12 +141,12 @@ func openListed(root *os.Root, name string) (dir *os.Root, names []string, err e
 
 // makeDatabaseDirs creates the data and WAL directories and chowns them to the user. It leaves alone what the user
 // already owns. walDir may be empty.
-func (u osUser) makeDatabaseDirs(dataDir, walDir string, below reach) error {
+func (u osUser) makeDatabaseDirs(dataDir, walDir string) error {
 	for _, dir := range []string{dataDir, walDir} {
 		if dir == "" {
 			continue
 		}
-		if err := errors.Join(u.makeDir(dir, 0o700), u.chown(dir, below)); err != nil {
+		if err := errors.Join(u.makeDir(dir, 0o700), u.chown(dir, true)); err != nil {
 			return err
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"runtime"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -35,10 +34,10 @@ func TestPlantedLinks(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer root.Close()
-	if err := u.chownIn(root, "18/docker", everything); err == nil {
+	if err := u.chownIn(root, "18/docker", true); err == nil {
 		t.Error("a link that leads off the volume was followed")
 	}
-	if err := u.chownIn(root, "data", everything); err != nil {
+	if err := u.chownIn(root, "data", true); err != nil {
 		t.Error(err)
 	}
 	if err := u.runAs(func() error { return os.WriteFile(filepath.Join(volume, "data", "lock"), nil, 0o600) }); !errors.Is(err, os.ErrPermission) {
@@ -92,7 +91,7 @@ func TestPartialChown(t *testing.T) {
 			if err := errors.Join(err, unix.Capset(&head, &have[0])); err != nil {
 				t.Error(err)
 			}
-			got <- u.chown(dir, everything)
+			got <- u.chown(dir, true)
 		}()
 		return <-got
 	}
@@ -101,39 +100,6 @@ func TestPartialChown(t *testing.T) {
 	}
 	if err := lacking(1<<unix.CAP_DAC_OVERRIDE | 1<<unix.CAP_DAC_READ_SEARCH); err != nil {
 		t.Errorf("a directory of the user, into which root may not look: %v", err)
-	}
-}
-
-// TestChangedDatabases: a member's start looks only into the databases' directories that have changed since the last checkpoint.
-func TestChangedDatabases(t *testing.T) {
-	needs.Declare(t, needs.Root)
-	u := osUser{Name: "somebody", UID: 12345, GID: 12345}
-	for name, c := range map[string]struct {
-		owner      int
-		checkpoint time.Duration // after the directory's last change
-		reaches    bool
-	}{
-		"as it was left":       {u.UID, time.Hour, false},
-		"changed since":        {u.UID, -time.Hour, true},
-		"given to another one": {0, time.Hour, true},
-	} {
-		dir := t.TempDir()
-		database, control := filepath.Join(dir, "base", "5"), filepath.Join(dir, "global", "pg_control")
-		table, at := filepath.Join(database, "1259"), time.Now().Add(c.checkpoint)
-		err := errors.Join(os.MkdirAll(database, 0o700), os.Mkdir(filepath.Dir(control), 0o700), os.WriteFile(table, nil, 0o600),
-			os.WriteFile(control, nil, 0o600), os.Chown(database, c.owner, -1), os.Chtimes(control, at, at))
-		if err := errors.Join(err, u.chown(dir, u.changedDatabases(dir))); err != nil {
-			t.Fatal(err)
-		}
-		for path, want := range map[string]bool{control: true, database: true, table: c.reaches} {
-			info, err := os.Stat(path)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if isGiven := ownerUID(info) == u.UID; isGiven != want {
-				t.Errorf("%s: the user owns %s: %t", name, path, isGiven)
-			}
-		}
 	}
 }
 

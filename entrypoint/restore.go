@@ -54,7 +54,7 @@ func (m *member) takeOverBackups() {
 	if !m.restoresOnce && (!isOurs || !slices.ContainsFunc(append(first, dir), isForeign)) {
 		return
 	}
-	if err := m.user.chown(dir, everything); err != nil {
+	if err := m.user.chown(dir, true); err != nil {
 		m.log.Warn("configuration", "reason", err.Error())
 	}
 }
