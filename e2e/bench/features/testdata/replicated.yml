@@ -1,7 +1,6 @@
 # Three plain servers with quorum commit, and an idle container where a cluster has its gateway.
 x-standby: &standby
   image: postgres:18
-  user: postgres
   shm_size: 256m
   environment: {PGPASSWORD: password-of-bench}
   entrypoint:
@@ -11,9 +10,9 @@ x-standby: &standby
       if [ ! -e "$$PGDATA/standby.signal" ]; then
         rm -rf "$$PGDATA"
         until pg_isready -q -h db; do sleep 0.05; done
-        pg_basebackup -D "$$PGDATA" -R -c fast --no-manifest -d 'host=db sslmode=require'
+        gosu postgres pg_basebackup -D "$$PGDATA" -R -c fast --no-manifest -d 'host=db sslmode=require'
       fi
-      exec postgres -c cluster_name=standby -c wal_retrieve_retry_interval=100ms
+      exec docker-entrypoint.sh postgres -c cluster_name=standby -c wal_retrieve_retry_interval=100ms
 services:
   db:
     command: [postgres, -c, "synchronous_standby_names=ANY 1 (standby)", -c, wal_keep_size=512MB]
