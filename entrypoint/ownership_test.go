@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -100,6 +101,27 @@ func TestPartialChown(t *testing.T) {
 	}
 	if err := lacking(1<<unix.CAP_DAC_OVERRIDE | 1<<unix.CAP_DAC_READ_SEARCH); err != nil {
 		t.Errorf("a directory of the user, into which root may not look: %v", err)
+	}
+}
+
+// TestReplacedRelationFile: root has replaced a table's file, and Postgres has made a checkpoint since. The base image's start
+// repairs that file, although its directory is the user's and older than pg_control.
+func TestReplacedRelationFile(t *testing.T) {
+	needs.Declare(t, needs.Root)
+	u, dir := osUser{Name: "somebody", UID: 12345, GID: 12345}, t.TempDir()
+	database, control := filepath.Join(dir, "base", "5"), filepath.Join(dir, "global", "pg_control")
+	table, checkpoint := filepath.Join(database, "16384"), time.Now().Add(time.Hour)
+	err := errors.Join(os.MkdirAll(database, 0o700), os.Mkdir(filepath.Dir(control), 0o700), os.WriteFile(control, nil, 0o600),
+		u.chown(dir, true), os.WriteFile(table, nil, 0o600), os.Chtimes(control, checkpoint, checkpoint))
+	if err := errors.Join(err, u.chown(dir, true)); err != nil {
+		t.Fatal(err)
+	}
+	info, err := os.Stat(table)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if ownerUID(info) != u.UID {
+		t.Errorf("the file belongs to %d, not %d", ownerUID(info), u.UID)
 	}
 }
 
