@@ -104,7 +104,8 @@ func (m *Machine) decideDataLoss() {
 	if !failoverRequested || !electionIsSlow || !m.isRaftLeader() {
 		return
 	}
-	loss := m.leaderView().Loss()
+	leader := m.leaderView()
+	loss := leader.Loss()
 	switch {
 	case loss == "":
 		// Perhaps no reachable node has the present data at all, and the advice names another command. But in the election
@@ -116,6 +117,7 @@ func (m *Machine) decideDataLoss() {
 		}
 	case h.request.MayLose:
 		m.leader.force = true
+	case leader.AwaitsReports():
 	default:
 		h.phase = handoverNone
 		h.answer(m, toConfirm(failed(loss+". Are the others permanently lost? "+cluster.BackupsFirst+

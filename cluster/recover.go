@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/pgquorum/pgquorum/internal/bytesize"
 )
@@ -103,6 +104,15 @@ func (v *LeaderView) Loss() string {
 		text += fmt.Sprintf(": at least %s of WAL would be lost", bytesize.Format(t.lost))
 	}
 	return text
+}
+
+// slowReportWait is how long a member that is heard may take to fence and report, before an operator is told that
+// commits may be lost. A WAL receiver that does not exit is killed after half of it (PROTOCOL 5.2.b).
+const slowReportWait = 10 * time.Second
+
+// AwaitsReports reports whether the open election may still end without a loss, because a member is only slow.
+func (v *LeaderView) AwaitsReports() bool {
+	return v.electing() && v.PhaseAge < slowReportWait && v.tally().mayImprove()
 }
 
 // BackupsFirst precedes any advice to accept data loss: a primary archives its WAL even while no standby receives it.

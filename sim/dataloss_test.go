@@ -100,6 +100,26 @@ func TestFailoverLosesNothing(t *testing.T) {
 	}
 }
 
+// TestSlowFailoverAsksNothing: all nodes are there, but take seconds to fence. The operator is not told that commits
+// may be lost (PROTOCOL 5.9.b).
+func TestSlowFailoverAsksNothing(t *testing.T) {
+	for seed := range uint64(8) {
+		w := newWorld(t, Options{Seed: seed + 1, Data: 3, Clients: 3})
+		w.startAll()
+		healthy(t, w, 30*time.Second)
+		began := w.now
+		for _, n := range w.nodes {
+			n.vol.disk.iops = 1
+		}
+		if a := runRequest(t, w, w.nodes[seed%3], cluster.Request{Op: cluster.OpFailover}); !a.OK {
+			t.Fatalf("seed %d: the answer is %+v\n%s", w.opt.Seed, a, w.Tail())
+		}
+		if took := w.now - began; took < 2*time.Second {
+			t.Fatalf("seed %d: the failover took only %s", w.opt.Seed, took)
+		}
+	}
+}
+
 // TestRecover: two of three volumes are lost. The survivor continues alone at an operator's request, with everything
 // that it has, and the others join again (PROTOCOL 9.10).
 func TestRecover(t *testing.T) {
