@@ -144,10 +144,20 @@ func (h *handover) step(m *Machine) {
 }
 
 // awaitTask gives up if another task keeps the checkpoint from beginning. The handover's own tasks have their own limits.
+// If a whole project stops, the target's word comes just after this node's signal, and the checkpoint is then of no use.
 func (h *handover) awaitTask(m *Machine) {
-	isBlocked := h.phase == handoverCheckpoint && !m.tasks.inForeground(TaskCheckpoint)
-	if isBlocked && m.overdue(h.began, targetCatchUpTimeout) {
-		h.abort(m, "the primary is busy: "+string(m.tasks.foreground.Kind))
+	if h.phase != handoverCheckpoint {
+		return
+	}
+	task, target := m.tasks.foreground, m.peers.get(h.target)
+	switch {
+	case task.Kind != TaskCheckpoint:
+		if m.overdue(h.began, targetCatchUpTimeout) {
+			h.abort(m, "the primary is busy: "+string(task.Kind))
+		}
+	case h.kind == handoverForStop && target != nil && target.leaving && !task.canceled:
+		task.canceled = true
+		m.emit(Cancel{ID: task.ID})
 	}
 }
 
@@ -159,6 +169,13 @@ func (h *handover) onTaskDone(m *Machine, t *runningTask, r Result) {
 		h.onStopped(m, t.Epoch, r)
 	case t.Kind == TaskCheckpoint && h.phase == handoverCheckpoint && h.acceptsCopyTrial(m, r.CopyTrial):
 		h.phase, h.began = handoverCatchUp, m.now
+	}
+}
+
+// onCheckpointCanceled ends the switchover of a stop whose target stops too.
+func (h *handover) onCheckpointCanceled(m *Machine) {
+	if h.phase == handoverCheckpoint {
+		h.abort(m, targetStops)
 	}
 }
 

@@ -17,7 +17,10 @@ const (
 	maxClientHold        = time.Second     // the same, by default, while sessions that they keep are in a transaction
 )
 
-const drainExpired = "the drain ran out, so transactions that were still open are rolled back"
+const (
+	drainExpired = "the drain ran out, so transactions that were still open are rolled back"
+	targetStops  = "the target is stopping too"
+)
 
 // approachStop waits for the target, if it has to catch up, and then for the clients.
 func (h *handover) approachStop(m *Machine) {
@@ -71,7 +74,7 @@ func (h *handover) awaitTarget(m *Machine) {
 func (h *handover) awaitLateTarget(m *Machine, target *peer, whyNot string) {
 	switch {
 	case target.leaving: // if all nodes stop, the others would be gone before the end of the wait, and the lease with them (10.3)
-		h.abort(m, "the target is stopping too")
+		h.abort(m, targetStops)
 	case m.overdue(h.began, doubled(targetCatchUpTimeout, m.node.lateTargets)):
 		m.node.lateTargets++
 		h.abort(m, "the target does not catch up: "+whyNot)

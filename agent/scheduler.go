@@ -212,6 +212,10 @@ func (m *Machine) onForegroundDone(t *runningTask, e Done) {
 	if m.st == nil {
 		return
 	}
+	if t.Kind == TaskCheckpoint && t.canceled {
+		m.handover.onCheckpointCanceled(m)
+		return
+	}
 	if e.Err != nil {
 		m.onForegroundFailed(t, e)
 		return

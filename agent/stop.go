@@ -92,6 +92,7 @@ func (m *Machine) beginStop() {
 		m.send(p.inc, cluster.Envelope{Leaving: &cluster.Leaving{Primary: m.isPrimary()}})
 	}
 	m.status.expedite()
+	m.cancelBackground(TaskCheckImage) // it logs in to every database, and a shutdown waits for each login
 	if i := slices.IndexFunc(m.peers, m.isRemainingVoter); i >= 0 && m.isRaftLeader() {
 		m.emit(Transfer{To: m.peers[i].inc})
 	}

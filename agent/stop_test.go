@@ -3,6 +3,7 @@
 package agent
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"testing"
@@ -65,6 +66,29 @@ func TestStackThatStops(t *testing.T) {
 	}
 	if p.step(Tick{}); !exits() {
 		t.Error("waits for a successor although none can be elected")
+	}
+}
+
+// TestStopSkipsUselessCheckpoint: the target says that it stops too, just after the primary has begun to switch over. The
+// shutdown then waits for no checkpoint, and no failed task is reported.
+func TestStopSkipsUselessCheckpoint(t *testing.T) {
+	p := newPrimary(t)
+	p.observeSenders(2, 3)
+	p.step(StopRequested{})
+	id := p.latestTask(TaskCheckpoint).ID
+	if slices.Contains(p.step(Tick{}), Action(Cancel{ID: id})) {
+		t.Fatal("it cancels the checkpoint for a target that stays")
+	}
+	for _, i := range []cluster.Incarnation{2, 3} {
+		p.receive(i, cluster.Envelope{Leaving: &cluster.Leaving{}})
+	}
+	if !slices.Contains(p.all, Action(Cancel{ID: id})) {
+		t.Fatal("the checkpoint goes on")
+	}
+	p.step(Done{ID: id, Err: context.Canceled})
+	p.step(Tick{})
+	if p.latestTask(TaskStop) == nil || p.m.node.taskFailure != "" {
+		t.Errorf("the stop is %v, and the failure %q", p.latestTask(TaskStop), p.m.node.taskFailure)
 	}
 }
 

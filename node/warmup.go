@@ -4,6 +4,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/pgquorum/pgquorum/agent"
@@ -27,6 +28,7 @@ func (s *localServer) prewarmTarget(ctx context.Context, t agent.Task, progress 
 		return s.n.operator.Prewarm(ctx, target, b)
 	}
 	switch blocks, err := s.cache.CopyTo(ctx, load); {
+	case errors.Is(ctx.Err(), context.Canceled): // the switchover is off
 	case err != nil:
 		s.n.log.Info("the next primary was not fully prewarmed", "peer", string(target), "blocks", blocks, "err", err)
 	case blocks > 0:
