@@ -42,6 +42,8 @@ type imageJob struct {
 
 	checkedAsPrimary bool // a check has succeeded while this node was the primary of the present epoch
 
+	outOfServiceAt time.Duration // when Postgres last ran without admitting clients or streaming
+
 	// Of the last check that succeeded.
 	found              []string           // the differences between the image and the data, in words
 	lacks              bool               // the image lacks something that clients use
@@ -68,7 +70,7 @@ type imageJob struct {
 }
 
 const (
-	imageCheckDelay        = 2 * time.Second // after an epoch has begun
+	imageCheckDelay        = 2 * time.Second // after an epoch has begun, and after this node has begun to serve or stream
 	starvedImageCheckDelay = 5 * time.Minute // the same on a node that lacks CPU
 	imageCheckInterval     = 5 * time.Minute
 	imageRecheckInterval   = 15 * time.Second // while there are differences, or after a failure
@@ -121,6 +123,11 @@ func (j *imageJob) notCompared() string {
 
 // startIfDue starts a check if one is due, and this node has time for it.
 func (j *imageJob) startIfDue() {
+	inService := j.host.admitsClients() || (j.host.following() && j.pg.Streaming)
+	if !inService {
+		j.outOfServiceAt = j.now
+		return
+	}
 	withAmcheck := j.amcheckInUse()
 	due := j.now >= j.next || j.reindexRequested || withAmcheck != j.withAmcheck
 	if !due || !j.mayStart() {
@@ -142,10 +149,10 @@ func (j *imageJob) startIfDue() {
 
 // mayStart reports whether a check would delay nothing that clients wait for.
 func (j *imageJob) mayStart() bool {
-	healthy := j.host.admitsClients() || (j.host.following() && j.pg.Streaming)
 	busy := j.tasks.foreground != nil || j.host.handsOver() || j.tasks.inBackground(TaskCheckImage)
-	epochIsOldEnough := j.now >= j.epochAt+j.delay()
-	return healthy && !busy && epochIsOldEnough
+	// A check logs in to every database. After a restart, the epoch may be old enough just when the clients get in.
+	clientsAreIn := j.now >= max(j.epochAt+j.delay(), j.outOfServiceAt+imageCheckDelay)
+	return !busy && clientsAreIn
 }
 
 // delay is how long after the start of an epoch the check waits. On a starving node the clients log in first.

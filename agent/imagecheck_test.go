@@ -65,6 +65,24 @@ func TestImageCheck(t *testing.T) {
 	}
 }
 
+// TestImageCheckGivesWay: the check logs in to every database. So it waits for the clients after a slow start, and a stop
+// ends it.
+func TestImageCheckGivesWay(t *testing.T) {
+	l := newStandby(t)
+	streaming := l.m.pg
+	l.m.epochAt -= imageCheckDelay
+	l.step(Observed{PG: Facts{Running: true, WantsWAL: true}})
+	if l.step(Observed{PG: streaming}); l.m.tasks.inBackground(TaskCheckImage) {
+		t.Fatal("it checks as soon as it streams")
+	}
+	if l.tickAfter(imageCheckDelay); !l.m.tasks.inBackground(TaskCheckImage) {
+		t.Fatal("it does not check the image")
+	}
+	if id := l.latestTask(TaskCheckImage).ID; !slices.Contains(l.step(StopRequested{}), Action(Cancel{ID: id})) {
+		t.Error("the check continues during a stop")
+	}
+}
+
 // TestNotReplicatedIsReported: only the primary reports what is not replicated. It checks soon after it began to serve,
 // and logs it once.
 func TestNotReplicatedIsReported(t *testing.T) {
