@@ -12,14 +12,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
-const (
-	fileCheckInterval = 10 * time.Second
-	fileCheckDelay    = 2 * time.Second // the first check visits every file twice, which would compete with the start of Postgres
-)
+const fileCheckInterval = 10 * time.Second
 
 // watchFiles runs a fileWatcher on the node's data.
 func (s *localServer) watchFiles(ctx context.Context) {
-	poll.Sleep(ctx, fileCheckDelay)
+	poll.Sleep(ctx, fileCheckInterval) // the first check visits every file twice, which would compete with the start of Postgres
 	fileWatcher{s.files, s.n.pulse.After, s.n.loop.Post, &s.n.fresh.files}.run(ctx)
 }
 

@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -49,9 +51,7 @@ func (d *Dir) Denied(use Use) []string {
 		}
 	}
 	for _, name := range names {
-		if info, err := os.Lstat(d.file(name)); err == nil {
-			w.visit(name, info.Mode())
-		}
+		w.visitPath(name)
 	}
 	return w.denied
 }
@@ -77,7 +77,24 @@ type accessWalk struct {
 	denied []string
 }
 
-func (w *accessWalk) visit(name string, mode fs.FileMode) {
+// visitPath checks what has this name relative to the root, and what is below it.
+func (w *accessWalk) visitPath(name string) {
+	path := filepath.Join(w.root, name)
+	info, err := os.Lstat(path)
+	if err != nil {
+		return
+	}
+	parent, err := openDir(filepath.Dir(path))
+	if err != nil {
+		return
+	}
+	defer func() { _ = parent.Close() }() // it was only read
+	w.visit(parent, name, info.Mode())
+}
+
+// visit checks an entry of the directory parent, and what is below it. name is relative to the root. A lookup from the
+// open parent costs one step, where a whole path would cost a dozen, some of them in the container's overlay.
+func (w *accessWalk) visit(parent *os.File, name string, mode fs.FileMode) {
 	// Postgres follows the links to its WAL and tablespaces, so those count as directories. A link that is only deleted
 	// or moved needs no permission of its own.
 	link := mode&fs.ModeSymlink != 0
@@ -85,13 +102,24 @@ func (w *accessWalk) visit(name string, mode fs.FileMode) {
 	if len(w.denied) == maxDenied || (link && !dir && (w.use == RewindData || w.use == DeleteData)) {
 		return
 	}
-	path := filepath.Join(w.root, name)
-	if errors.Is(unix.Access(path, w.use.needs(name, dir)), fs.ErrPermission) {
-		w.denied = append(w.denied, path)
-	} else if dir {
-		entries, _ := os.ReadDir(path)
-		for _, e := range entries {
-			w.visit(filepath.Join(name, e.Name()), e.Type())
-		}
+	if errors.Is(unix.Faccessat(int(parent.Fd()), filepath.Base(name), w.use.needs(name, dir), 0), fs.ErrPermission) {
+		w.denied = append(w.denied, filepath.Join(w.root, name))
+		return
+	}
+	if !dir {
+		return
+	}
+	opened, err := openDir(filepath.Join(w.root, name))
+	if err != nil {
+		return
+	}
+	defer func() { _ = opened.Close() }() // it was only read
+	entries, _ := opened.ReadDir(-1)
+	slices.SortFunc(entries, func(a, b fs.DirEntry) int { return strings.Compare(a.Name(), b.Name()) }) // for a steady result
+	for _, e := range entries {
+		w.visit(opened, name+"/"+e.Name(), e.Type())
 	}
 }
+
+// openDir opens nothing but a directory: a named pipe in its place would block.
+func openDir(path string) (*os.File, error) { return os.OpenFile(path, os.O_RDONLY|unix.O_DIRECTORY, 0) }
