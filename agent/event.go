@@ -67,7 +67,10 @@ type (
 	// Observed is the result of a poll of Postgres, several times a second while it runs.
 	Observed struct{ PG Facts }
 	// Unanswered: Postgres accepts connections, and has not answered a poll for this long.
-	Unanswered struct{ For time.Duration }
+	Unanswered struct {
+		For  time.Duration
+		Hung time.Duration // for how much of that time one of its processes has waited for a disk
+	}
 	// PostgresAbsent: no Postgres process has existed for a while.
 	PostgresAbsent struct{}
 	// FlushSeen is how far this standby has flushed its WAL. It comes from a TaskWatchFlush.

@@ -200,6 +200,7 @@ func (m *Machine) handle(e Event) {
 	case Unanswered:
 		if m.pg.Running && !m.suspended() {
 			m.pg.Mute = m.watched(m.now - e.For)
+			m.pg.Hung = max(m.pg.Hung, m.watched(m.now-e.Hung))
 			m.logUnresponsive()
 		}
 	case PostgresAbsent:

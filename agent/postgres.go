@@ -139,19 +139,22 @@ func (m *Machine) slowStart() bool {
 // unresponsiveReason returns why a running Postgres is unresponsive, if the cause is on this node, or else "". If that
 // lasts on the primary, the raft leader replaces it (PROTOCOL 5.1.e).
 func (f *Facts) unresponsiveReason() string {
-	seconds := func(d time.Duration) string { return fmt.Sprintf(" for %d s", int(d.Seconds())) }
 	switch {
+	case f.Hung >= unresponsiveAfter: // first, because it can be why Postgres does not answer
+		return diskHangs(f.Hung)
 	case f.Mute >= unresponsiveAfter:
-		return "postgres is running but has not responded" + seconds(f.Mute) +
+		return "postgres is running but has not responded" + forSeconds(f.Mute) +
 			": `pgquorum doctor` shows whether the machine is overloaded"
-	case f.Hung >= unresponsiveAfter:
-		return "the disk has not responded" + seconds(f.Hung)
 	case f.Shut >= unresponsiveAfter:
-		return "no new connection has been accepted" + seconds(f.Shut) +
+		return "no new connection has been accepted" + forSeconds(f.Shut) +
 			": the postmaster was stopped by a signal or a debugger, or hangs"
 	}
 	return ""
 }
+
+func diskHangs(d time.Duration) string { return "the disk has not responded" + forSeconds(d) }
+
+func forSeconds(d time.Duration) string { return fmt.Sprintf(" for %d s", int(d.Seconds())) }
 
 // logUnresponsive logs when Postgres becomes unresponsive, and when it recovers.
 func (m *Machine) logUnresponsive() {

@@ -56,7 +56,12 @@ func (m *Machine) listProblems() (l cluster.Problems) {
 	unresponsive := m.pg.unresponsiveReason()
 
 	// What keeps Postgres from running, or its data from being used.
-	if m.st != nil && m.isPrimary() && m.suspended() {
+	switch suspended := m.st != nil && m.isPrimary() && m.suspended(); {
+	case suspended && m.pg.Hung >= unresponsiveAfter:
+		// A node whose disk hangs cannot apply the election that replaces it, nor end Postgres. It stays suspended, and
+		// unpolled, until the disk responds.
+		unresponsive = diskHangs(m.pg.Hung + m.now - m.node.suspendedAt)
+	case suspended:
 		l.Add("postgres_suspended", cluster.SeverityCritical,
 			"postgres is suspended until a majority renews the lease", "")
 		unresponsive = "" // that is only the effect

@@ -54,6 +54,20 @@ func TestSuspendedPrimaryGoesOn(t *testing.T) {
 	}
 }
 
+// TestHungDiskStaysTheReason: the status blames the disk even if Postgres answers no poll, and still does after the others
+// have ended the lease.
+func TestHungDiskStaysTheReason(t *testing.T) {
+	l := newPrimary(t)
+	l.step(Unanswered{For: 4 * time.Second, Hung: 3 * time.Second})
+	if got := troubleOf(l.m.Status()); got != "the disk has not responded for 3 s" {
+		t.Fatalf("without an answer, the trouble is %q", got)
+	}
+	l.outlastSuspension()
+	if got := troubleOf(l.m.Status()); !l.m.suspended() || got != "the disk has not responded for 13 s" {
+		t.Errorf("suspended: %t, and the trouble is %q", l.m.suspended(), got)
+	}
+}
+
 // TestSuspendedPrimaryIsKilled: when its epoch cannot go on. A grant that was on its way does not continue it then.
 func TestSuspendedPrimaryIsKilled(t *testing.T) {
 	for what, happen := range map[string]func(*harness){

@@ -126,7 +126,7 @@ func (s *localServer) observeOnce(ctx context.Context, k *pollState) {
 	if err != nil {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) && !errors.Is(err, pgctl.ErrTemplateBusy) {
 			k.unresponsive += Now() - from
-			s.n.loop.Post(agent.Unanswered{For: k.unresponsive})
+			s.n.loop.Post(agent.Unanswered{For: k.unresponsive, Hung: min(k.unresponsive, s.pg.DiskWait())})
 		}
 		return
 	}

@@ -265,6 +265,7 @@ type pgMonitor interface {
 	Space() (cluster.Space, error)
 	WatchTablespaces(ctx context.Context, tell func(tablespace.Inspection, error))
 	KillIfForeignPostmaster() bool
+	DiskWait() time.Duration
 	Observe(ctx context.Context) (pgctl.Status, error)
 	TerminateRogueSenders(ctx context.Context) error
 }

@@ -116,8 +116,21 @@ const receiverSQL = "SELECT status, received_tli, flushed_lsn FROM pg_stat_wal_r
 
 // hangDetector times processes that make no progress from one Observe to the next.
 type hangDetector struct {
-	postmaster, wal, tables procfs.HangDetector
-	walDevice               writeQueue
+	postmaster, wal, tables, children procfs.HangDetector
+	walDevice                         writeQueue
+}
+
+// DiskWait returns how long some process of Postgres has waited for a disk without running. It is for a server that
+// does not answer Observe, and so cannot say what its processes wait for.
+func (p *Postgres) DiskWait() time.Duration {
+	all, _ := procfs.List() // it reads no titles, which could block. After an error, the cause stays unknown
+	var waiting []int
+	for _, child := range procfs.ChildrenOf(all, p.Pid()) {
+		if child.State == 'D' {
+			waiting = append(waiting, child.PID)
+		}
+	}
+	return p.hangs.children.Poll(0, waiting...)
 }
 
 // measure returns Status.Shut and Status.Hung, given the processes that wait for I/O on WAL and on tables.

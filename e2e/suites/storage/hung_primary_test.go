@@ -41,6 +41,9 @@ func TestStuckDisks(t *testing.T) {
 		checkSeparateWALDisk(tc)
 		checkStuckFailover(tc, "the disk has not responded", disks.hang("/wal"))
 	})
+	shared.Run("the node's own login hangs", func(tc *harness.Cluster) {
+		checkStuckFailover(tc, "the disk has not responded", disks.hangLogins)
+	})
 	shared.Run("a session cannot be killed", disks.unkillable)
 	shared.Finish()
 }
@@ -134,6 +137,21 @@ func (d disks) hang(place string) func(context.Context, *harness.Cluster, string
 		tc.T.Cleanup(func() { tc.Must(disk.Thaw()) }) // a hanging process would keep its container from being removed
 		return func(context.Context) error { return disk.Thaw() }, disk.Freeze(ctx)
 	}
+}
+
+// hangLogins freezes the data disk and ends the node's own sessions. A login has to write the catalog cache's file, so
+// Postgres then answers no poll.
+func (d disks) hangLogins(ctx context.Context, tc *harness.Cluster, node string) (harness.HealFunc, error) {
+	if _, err := tc.Exec(ctx, node, `psql -XAtqU postgres -c "select pid from pg_stat_activity where usename = 'pgquorum_local'" >/tmp/own &&
+		rm $PGDATA/global/pg_internal.init`); err != nil {
+		return nil, err
+	}
+	thaw, err := d.hang("/var/lib/postgresql")(ctx, tc, node)
+	if err != nil {
+		return thaw, err
+	}
+	_, err = tc.Exec(ctx, node, `kill $(cat /tmp/own); ! timeout 1 psql -XU postgres -c "select 1"`)
+	return thaw, err
 }
 
 // suspendPostmaster sends SIGSTOP to the postmaster. Its backends keep running.
