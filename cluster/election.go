@@ -41,6 +41,9 @@ const (
 	AwayAfter    = time.Second           // 5.4.a: a node without a link for this long counts as disconnected
 )
 
+// SlowTargetWait replaces TargetWait in a switchover whose target keeps sending its status (PROTOCOL 10.1.f).
+const SlowTargetWait = 5 * time.Second
+
 // Tally summarises the reports of an open election: who reported, the best position, the winner. It is computed once
 // per decision, and the rows of ElectionTable read it.
 //
@@ -473,8 +476,7 @@ var electionTable = []Rule[Tally, LeaderOutcome]{
 		"F240", "5.3.d", "a short wait for a better position costs less than a rewind",
 		func(t *Tally) bool {
 			waitsForBetter := t.EnoughFor < t.betterWait() && t.mayImprove()
-			waitsForTarget := t.EnoughFor < TargetWait+t.Doubt && t.awaitsTarget()
-			return waitsForBetter || waitsForTarget
+			return waitsForBetter || t.awaitsTarget()
 		},
 		func(t *Tally) LeaderOutcome {
 			return wait(fmt.Sprintf("waiting up to %d ms for reports of linked members", t.betterWait().Milliseconds()))
@@ -542,10 +544,18 @@ func (t *Tally) betterWait() time.Duration {
 	return BetterWait
 }
 
-// awaitsTarget reports whether the switchover target is linked and has yet to report.
+// awaitsTarget reports whether the switchover target is linked, has yet to report, and still has time for that. One that
+// is heard is only slow. Without it the stopped primary would win, whose start on such a machine takes much longer.
 func (t *Tally) awaitsTarget() bool {
 	target := t.State.Election.Target
-	return target != 0 && t.linked(target) && !slices.Contains(t.known, target)
+	if target == 0 || !t.linked(target) || slices.Contains(t.known, target) {
+		return false
+	}
+	limit := TargetWait
+	if t.State.Election.Cause == CauseSwitchover && t.peer(target).isHeard() {
+		limit = SlowTargetWait
+	}
+	return t.EnoughFor < limit+t.Doubt
 }
 
 // mayReplaceWinner reports whether it is worth waiting for the taker to catch up, because it would be a better primary

@@ -120,6 +120,23 @@ func TestSlowFailoverAsksNothing(t *testing.T) {
 	}
 }
 
+// TestSlowTargetTakesOver: the target of a switchover takes seconds to fence, and is heard meanwhile. The election waits for
+// it, and does not choose the primary that has just stopped (PROTOCOL 10.1.f).
+func TestSlowTargetTakesOver(t *testing.T) {
+	for seed := range uint64(8) {
+		w := newWorld(t, Options{Seed: seed + 1, Data: 3, Clients: 3})
+		w.startAll()
+		healthy(t, w, 30*time.Second)
+		old := w.serving()
+		target := w.nodes[(old.idx+1)%3]
+		w.mustRun(t, time.Second)
+		target.vol.disk.iops = 1
+		if a := runRequest(t, w, old, cluster.Request{Op: cluster.OpSwitchover, Target: target.name}); !a.OK || w.serving() != target {
+			t.Fatalf("seed %d: the answer is %+v\n%s", w.opt.Seed, a, w.Tail())
+		}
+	}
+}
+
 // TestRecover: two of three volumes are lost. The survivor continues alone at an operator's request, with everything
 // that it has, and the others join again (PROTOCOL 9.10).
 func TestRecover(t *testing.T) {
