@@ -44,7 +44,7 @@ func (p planner) lint() []job {
 	for _, dir := range p.otherModules() {
 		jobs = append(jobs, job{name: "lint/vet/" + dir, dir: dir, command: vet})
 	}
-	return append(jobs, p.tool("lint/golangci-lint", golangciLint, "run", "--allow-parallel-runners", "--build-tags", allTags, "--timeout=10m", "./..."))
+	return append(jobs, p.tool("lint/golangci-lint", golangciLint, "run", "--allow-parallel-runners", "--build-tags", allTags, "--timeout=30m", "./..."))
 }
 
 func (p planner) workflows() []job { return []job{p.tool("lint/actionlint", actionlint)} }

@@ -122,4 +122,6 @@ func (w *accessWalk) visit(parent *os.File, name string, mode fs.FileMode) {
 }
 
 // openDir opens nothing but a directory: a named pipe in its place would block.
-func openDir(path string) (*os.File, error) { return os.OpenFile(path, os.O_RDONLY|unix.O_DIRECTORY, 0) }
+func openDir(path string) (*os.File, error) {
+	return os.OpenFile(path, os.O_RDONLY|unix.O_DIRECTORY, 0)
+}
