@@ -38,7 +38,7 @@ func Deadline(t *testing.T, d time.Duration) context.Context {
 // UniqueName is a name that no other test has.
 func UniqueName(t *testing.T) string {
 	t.Helper()
-	name := strings.ToLower(strings.NewReplacer("/", "-", "_", "-", " ", "-").Replace(t.Name()))
+	name := strings.ToLower(strings.NewReplacer("/", "-", "_", "-", " ", "-", ":", "-").Replace(t.Name()))
 	return "e2e-" + name + "-" + strings.ToLower(rand.Text()[:6])
 }
 

@@ -16,11 +16,11 @@ import (
 // family is an image, and what its users write into their compose files.
 type family struct {
 	name        string
-	build       string // prints the name of a stand-in; empty: the official image
-	major       string // default: 18
-	published   string // the name by which init knows it
-	mount       string // default: that of the official image
-	superuser   string // default: shop
+	build       string       // prints the name of a stand-in
+	official    harness.Base // if there is no build
+	published   string       // the name by which init knows it
+	mount       string       // default: that of the official image
+	superuser   string       // default: shop
 	environment []string
 	configDir   string // default: PGDATA
 	// otherUser is the value of user: for a start without root. It is empty if the image never starts as root.
@@ -44,17 +44,18 @@ const (
 
 var shopDatabase = []string{"POSTGRES_DB: shop"}
 
-func official(major string) family {
-	f := family{name: "postgres-" + major, major: major, published: "library/postgres:" + major, environment: shopDatabase, otherUser: unnamedUser}
-	if major < "18" {
+func official(base harness.Base) family {
+	_, tag, _ := strings.CutLast(string(base), ":")
+	f := family{name: "postgres-" + tag, official: base, published: "library/postgres:" + tag, environment: shopDatabase, otherUser: unnamedUser}
+	if base.Major() < "18" {
 		f.mount = mountOf17
 	}
 	return f
 }
 
 var families = []family{
-	official("17"),
-	official("18"),
+	official("postgres:17"),
+	official("postgres:18"),
 	{name: "postgis", build: standIn + "packages", published: "postgis/postgis:18-3.6", environment: shopDatabase, otherUser: unnamedUser},
 	{name: "paradedb", build: "images/paradedb/build 0.27.1", published: "paradedb/paradedb:0.27.1-pg18", environment: shopDatabase, otherUser: unnamedUser},
 	{name: "timescaledb", build: standIn + "timescaledb", published: "timescale/timescaledb:2-pg18", environment: shopDatabase, otherUser: unnamedUser},
@@ -85,9 +86,9 @@ type image struct {
 }
 
 func (f family) image(t *testing.T) image {
-	f.major, f.mount = cmp.Or(f.major, "18"), cmp.Or(f.mount, mountOf18)
+	f.mount = cmp.Or(f.mount, mountOf18)
 	f.superuser, f.configDir = cmp.Or(f.superuser, "shop"), cmp.Or(f.configDir, "$PGDATA")
-	i := image{family: f, base: harness.OfficialImage(t, f.major)}
+	i := image{family: f, base: cmp.Or(f.official, "postgres:18").Image(t)}
 	if f.build != "" {
 		i.base = harness.BashIn(t, ".", nil, f.build)
 	}

@@ -163,7 +163,8 @@ func (s *shop) unpack() string {
 func (s *shop) archiveVolume() {
 	s.expect("docker compose stop db; "+exitCode, "0")
 	s.run(s.withVolumes("tar -C " + s.file.Mount + " -cf /dumps/volume.tar ."))
-	s.compare("tar -tf dumps/volume.tar | grep -E '(global/pg_control|postmaster.pid|backup_label|[.]signal)$'")
+	// A stop does not wait for a restore test, whose copy of the data the next start deletes.
+	s.compare("tar -tf dumps/volume.tar | grep -v /pgsql_tmp/trial/ | grep -E '(global/pg_control|postmaster.pid|backup_label|[.]signal)$'")
 	s.run("docker compose start db")
 }
 
@@ -189,7 +190,7 @@ func (s *shop) copyProject() {
 	s.checkBackups() // without any, the copy would have nothing to ask
 	before := s.plain.Sh(asApp(ordersInShort))
 	s.run("docker compose stop db", archiveBySidecar)
-	trial := newTwins(s.t, s.image.major)
+	trial := newTwins(s.t)
 	trial.hasOverride = s.hasOverride
 	for original, copied := range map[*harness.Project]*harness.Project{s.plain: trial.plain, s.swapped: trial.swapped} {
 		copied.Sh("cp -a " + original.Dir + "/* .") // its name is in .env

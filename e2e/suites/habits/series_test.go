@@ -18,18 +18,18 @@ import (
 	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
-// TestSameAsPlain plays every habit on the official image of each version in PGQ_MAJORS.
+// TestSameAsPlain plays every habit on each image of PGQ_BASES, which has to start like the official one.
 func TestSameAsPlain(t *testing.T) {
 	needs.Declare(t, needs.Root)
-	for _, major := range harness.MajorVersions("18") {
-		t.Run(major, func(t *testing.T) { play(t, official(major), "", len(habits)) })
+	for _, base := range harness.Bases("postgres:18") {
+		t.Run(string(base), func(t *testing.T) { play(t, official(base), "", len(habits)) })
 	}
 }
 
 // TestPastedSameAsPlain plays every habit on a file from init --print.
 func TestPastedSameAsPlain(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root)
-	f := official("18")
+	f := official("postgres:18")
 	f.pasted = true
 	play(t, f, "", len(habits))
 }

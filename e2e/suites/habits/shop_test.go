@@ -57,9 +57,9 @@ type shop struct {
 func newShop(t *testing.T, f family, user string, random *rand.Rand) *shop {
 	s := &shop{random: random, image: f.image(t), hub: "localhost/" + harness.UniqueName(t), commandInFile: f.getsEntrypoint}
 	t.Cleanup(s.removeImages) // after the containers
-	s.twins = newTwins(t, s.image.major)
+	s.twins = newTwins(t)
 	s.file = composeFile{
-		Client: harness.OfficialImage(t, s.image.major), User: user, Superuser: s.image.superuser, Environment: f.environment,
+		Client: harness.OfficialImage(t, clientMajor), User: user, Superuser: s.image.superuser, Environment: f.environment,
 		Data: pick(random, "data", hostDirectory), Mount: s.image.mount, SharesSocket: pick(random, false, true),
 	}
 	s.owner = s.image.owner

@@ -18,6 +18,7 @@ import (
 
 const (
 	projectFiles = "e2e/testdata/habits"
+	clientMajor  = "18" // whatever the server's image, because the application's scripts need GNU's tools
 	inDB         = "docker compose exec -T db "
 	inApp        = `docker exec "$(sed -n s/^COMPOSE_PROJECT_NAME=//p .env)-app-1" ` // much cheaper than Compose
 	up           = "docker compose up -d"
@@ -35,8 +36,8 @@ type twins struct {
 	hasOverride    bool
 }
 
-func newTwins(t *testing.T, major string) twins {
-	return twins{t: t, plain: harness.NewProject(t, projectFiles, major), swapped: harness.NewProject(t, projectFiles, major)}
+func newTwins(t *testing.T) twins {
+	return twins{t: t, plain: harness.NewProject(t, projectFiles, clientMajor), swapped: harness.NewProject(t, projectFiles, clientMajor)}
 }
 
 // inBoth does something in both projects at once, and ends the test if it fails in either.

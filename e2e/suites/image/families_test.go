@@ -37,21 +37,15 @@ type family struct {
 	hasCronJob bool   // setupSQL schedules a once-a-second job
 }
 
-const vectorTableSQL = `create table items (id int primary key, v vector(3));
-	insert into items select i, array[i, i % 7, 1]::vector from generate_series(1, 2000) i;
-	create index nearest on items using hnsw (v vector_l2_ops); `
-
-const nearestSQL = `select id::text from items order by v <-> '[5, 5, 1]' limit 1`
-
 const cronJobSQL = `create table ticks (at timestamptz); select cron.schedule('tick', '1 seconds', 'insert into ticks values (now())')`
 
 var families = []family{
 	{
 		name: "packages", row: "postgis/postgis", args: "-c shared_preload_libraries=pg_cron", setting: "shared_preload_libraries", value: "pg_cron", hasCronJob: true,
-		setupSQL: vectorTableSQL + `create table places (id int primary key, at geometry(point));
+		setupSQL: harness.VectorTableSQL + `create table places (id int primary key, at geometry(point));
 			insert into places select i, st_makepoint(i, i % 100) from generate_series(1, 5000) i;
 			create index around on places using gist (at); analyze places; create extension pg_cron; ` + cronJobSQL,
-		checkSQL: `select string_agg(id::text, ' ' order by id) || ', ' || (` + nearestSQL + `) from places where at && st_makeenvelope(101, 0, 103, 99)`,
+		checkSQL: `select string_agg(id::text, ' ' order by id) || ', ' || (` + harness.NearestSQL + `) from places where at && st_makeenvelope(101, 0, 103, 99)`,
 		want:     "101 102 103, 5",
 	},
 	{
@@ -60,7 +54,7 @@ var families = []family{
 			insert into load select '2026-01-01'::timestamptz + i * interval '1 hour', i from generate_series(0, 999) i`,
 		checkSQL: `select sum(value) || ' in ' || count(distinct tableoid) from load`, want: "499500 in 6",
 	},
-	{name: "timescaledb-ha", row: "timescale/timescaledb-ha", setting: "shared_preload_libraries", value: "timescaledb", setupSQL: "create extension vector; " + vectorTableSQL, checkSQL: nearestSQL, want: "5"},
+	{name: "timescaledb-ha", row: "timescale/timescaledb-ha", setting: "shared_preload_libraries", value: "timescaledb", setupSQL: "create extension vector; " + harness.VectorTableSQL, checkSQL: harness.NearestSQL, want: "5"},
 	{
 		name: "immich", row: "ghcr.io/immich-app/postgres", hooks: true, setting: "shared_buffers", value: "64MB",
 		setupSQL: `create extension vectors; create table faces (b box); insert into faces select box(point(i, i), point(i, i)) from generate_series(1, 100) i;
@@ -68,9 +62,9 @@ var families = []family{
 		checkSQL: `select count(*)::text from faces`, want: "100",
 		wantStatus: "no standby has the indexes of pgvecto.rs (index public.faces_index in database postgres): each new primary has to rebuild them",
 	},
-	{name: "supabase", row: "supabase/postgres", user: "supabase_admin", setting: "max_slot_wal_keep_size", value: "1GB", setupSQL: vectorTableSQL + cronJobSQL, checkSQL: nearestSQL, want: "5", hasCronJob: true},
-	{name: "hardened", row: "dhi.io/postgres", hooks: true, setupSQL: "create extension vector; " + vectorTableSQL, checkSQL: nearestSQL, want: "5"},
-	{name: "bare", row: "ghcr.io/cloudnative-pg/postgresql", hooks: true, setupSQL: "create extension vector; " + vectorTableSQL, checkSQL: nearestSQL, want: "5"},
+	{name: "supabase", row: "supabase/postgres", user: "supabase_admin", setting: "max_slot_wal_keep_size", value: "1GB", setupSQL: harness.VectorTableSQL + cronJobSQL, checkSQL: harness.NearestSQL, want: "5", hasCronJob: true},
+	{name: "hardened", row: "dhi.io/postgres", hooks: true, setupSQL: "create extension vector; " + harness.VectorTableSQL, checkSQL: harness.NearestSQL, want: "5"},
+	{name: "bare", row: "ghcr.io/cloudnative-pg/postgresql", hooks: true, setupSQL: "create extension vector; " + harness.VectorTableSQL, checkSQL: harness.NearestSQL, want: "5"},
 }
 
 // extraLines returns what the table of known images appends to the Dockerfile, each line after a newline.

@@ -5,7 +5,6 @@
 package image
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -31,9 +30,9 @@ func TestOfficial(t *testing.T) {
 // TestOfficialSetups does the same in every setup, on each base image of PGQ_BASES.
 func TestOfficialSetups(t *testing.T) {
 	needs.Declare(t, needs.Nightly)
-	for base := range strings.FieldsSeq(cmp.Or(os.Getenv("PGQ_BASES"), "postgres:18 postgres:17 postgres:15")) {
-		t.Run(base, func(t *testing.T) {
-			base, ours := buildOnBase(t, base)
+	for _, base := range harness.Bases("postgres:18 postgres:17 postgres:15") {
+		t.Run(string(base), func(t *testing.T) {
+			base, ours := buildOnBase(t, string(base))
 			compareImages(t, base, ours, dropin.Setups)
 		})
 	}
