@@ -133,7 +133,7 @@ jobs:
             .cache/results
             .cache/logs
 
-  # Every version and architecture that images/release publishes, and two other images that people swap pgquorum into.
+  # Every version and architecture that images/release publishes, and other images that people swap pgquorum into.
   bases:
     if: github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     strategy:
@@ -146,10 +146,12 @@ jobs:
           - postgres:16
           - postgres:17
           - postgres:18
+          - postgres:16-alpine
           - postgres:18-alpine
+          - pgvector/pgvector:pg14
           - paradedb/paradedb:0.27.1-pg18
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 45
+    timeout-minutes: 60
     env:
       TESTED: ${{ matrix.base }}
     steps:
@@ -160,11 +162,14 @@ jobs:
         with:
           go-version-file: go.mod
           cache: false
-      - run: docker pull "$TESTED" # without it, the tests could fall back to a stand-in
-      - name: Swap in, kill and restore
+      - run: docker pull "$TESTED" && docker pull postgres:18 # without them, the tests could fall back to stand-ins
+      - name: Swap in, kill, restore and upgrade
         run: sudo env "PATH=$PATH" CI=true make e2e RUN=TestBases BASES="$TESTED"
+      - name: Compare with the plain server
+        if: ${{ startsWith(matrix.base, 'postgres:') }}
+        run: sudo env "PATH=$PATH" CI=true make e2e RUN=TestSameAsPlain BASES="$TESTED" SEED=1
       - name: Run the Dockerfile's image
-        if: ${{ !contains(matrix.base, '-') }}
+        if: ${{ startsWith(matrix.base, 'postgres:') && !contains(matrix.base, '-') }}
         run: sudo env "PATH=$PATH" CI=true make e2e RUN=TestOtherMajors MAJORS="${TESTED#postgres:}"
 
   release:
