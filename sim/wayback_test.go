@@ -194,8 +194,16 @@ func TestUndoWithoutOldData(t *testing.T) {
 					return
 				}
 				keeper.alternate, w.mayLose = nil, false
+				// The pause between two checks of the copy grows with the time that the last one took.
+				awaitReport := func(lost bool) {
+					reports := func(n *node) bool { return len(n.life.m.Status().Problems.With(cluster.ProblemRollbackLost)) > 0 }
+					if ok, err := w.Until(5*time.Minute, func() bool { return slices.ContainsFunc(w.nodes, reports) == lost }); !ok {
+						t.Fatalf("the keeper has not noticed: %v\n%s", err, w.Tail())
+					}
+					w.mustRun(t, time.Second) // the others hear of it
+				}
 				if when == "long before" {
-					w.mustRun(t, 10*time.Second)
+					awaitReport(true)
 				}
 				a := runRequest(t, w, w.nodes[0], undo.request())
 				elected := w.check.newest.Epoch().Epoch != before.Epoch().Epoch
@@ -203,7 +211,7 @@ func TestUndoWithoutOldData(t *testing.T) {
 					t.Fatalf("the answer is %+v\n%s", a, w.Tail())
 				}
 				keeper.alternate, w.mayLose = kept, true
-				w.mustRun(t, 10*time.Second)
+				awaitReport(false)
 				expectAnswer(t, w, w.nodes[0], undo.request(), "the old data is back")
 			})
 		}
