@@ -117,7 +117,7 @@ func (m *Machine) decideDataLoss() {
 		}
 	case h.request.MayLose:
 		m.leader.force = true
-	case leader.AwaitsReports():
+	case leader.AwaitsReports(): // the election may yet end without a loss, so the operator is not asked
 	default:
 		h.phase = handoverNone
 		h.answer(m, toConfirm(failed(loss+". Are the others permanently lost? "+cluster.BackupsFirst+

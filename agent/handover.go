@@ -150,14 +150,13 @@ func (h *handover) awaitTask(m *Machine) {
 		return
 	}
 	task, target := m.tasks.foreground, m.peers.get(h.target)
+	hasBegun := task.Kind == TaskCheckpoint
+	bothStop := h.kind == handoverForStop && target != nil && target.leaving
 	switch {
-	case task.Kind != TaskCheckpoint:
-		if m.overdue(h.began, targetCatchUpTimeout) {
-			h.abort(m, "the primary is busy: "+string(task.Kind))
-		}
-	case h.kind == handoverForStop && target != nil && target.leaving && !task.canceled:
-		task.canceled = true
-		m.emit(Cancel{ID: task.ID})
+	case !hasBegun && m.overdue(h.began, targetCatchUpTimeout):
+		h.abort(m, "the primary is busy: "+string(task.Kind))
+	case hasBegun && bothStop && !task.canceled:
+		m.cancelTask(task)
 	}
 }
 

@@ -136,7 +136,6 @@ func (h *handover) watchCopy(m *Machine) {
 		m.killPostgres()
 		h.resignAtOnce(m)
 	case task.Kind == TaskCopyUnlogged && targetIsGone && !task.canceled:
-		task.canceled = true
-		m.emit(Cancel{ID: task.ID})
+		m.cancelTask(task)
 	}
 }

@@ -105,10 +105,15 @@ func (m *Machine) startTask(t Task) {
 func (m *Machine) cancelBackground(k TaskKind) {
 	for _, r := range m.tasks.background {
 		if r.Kind == k {
-			r.canceled = true
-			m.emit(Cancel{ID: r.ID})
+			m.cancelTask(r)
 		}
 	}
+}
+
+// cancelTask ends a task early, and notes that its error will be no failure.
+func (m *Machine) cancelTask(t *runningTask) {
+	t.canceled = true
+	m.emit(Cancel{ID: t.ID})
 }
 
 // onProgress passes a task's progress to its job.

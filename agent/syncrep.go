@@ -85,8 +85,7 @@ func (m *Machine) cancelSettle() {
 	// (PROTOCOL 3.3.f).
 	delaysShutdown := t.FromAsync && (m.handover.active() || m.stop.begun)
 	if obsolete || delaysShutdown {
-		t.canceled = true
-		m.emit(Cancel{ID: t.ID})
+		m.cancelTask(t)
 	}
 }
 
