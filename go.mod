@@ -17,7 +17,7 @@ require (
 	github.com/lmittmann/tint v1.2.1
 	github.com/mattn/go-shellwords v1.0.19
 	github.com/minio/minio-go/v7 v7.4.1
-	github.com/moby/sys/mountinfo v0.8.0
+	github.com/moby/sys/mountinfo v0.8.1
 	github.com/moby/sys/user v0.5.1
 	github.com/pierrec/lz4/v4 v4.2.1
 	github.com/prometheus/client_golang v1.25.0
