@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -359,6 +360,19 @@ func TestContractStallSparesOthers(t *testing.T) {
 		f.one("create table t (i int)")
 		f.stall()
 		f.one("insert into t values (0)") // the standby is behind from now on
+
+		// On a busy machine any statement can be slow, also before the gateway has a catalog.
+		first := f.connect("")
+		pid := f.backend("state = 'idle'")
+		f.signal(pid, syscall.SIGSTOP)
+		set := begin(t.Context(), first, "set work_mem = '8MB'")
+		f.waitSession(func(cs *clientSession) bool { return !cs.state.Idle() && time.Since(cs.silentSince) >= slowResponse })
+		f.signal(pid, syscall.SIGCONT)
+		if a := <-set; a.code != "" {
+			t.Fatalf("a slow change of a setting gets %s", a.code)
+		}
+		_ = first.Close(t.Context())
+
 		for options, script := range map[string]string{
 			"":                         "select count(*) from t|begin|table t|commit|show synchronous_commit|select from pg_settings where name = 'synchronous_commit'",
 			"application_name=local":   "begin|set local synchronous_commit to off|insert into t values (1)|commit",

@@ -44,6 +44,8 @@ type heldResponse struct {
 	doubt   pgsession.CommitDoubt
 	exposed *primaryTerm // the report of an exposed commit; nil: none
 
+	awaitsCatalog bool // one may yet show that the doubt has no ground
+
 	since    time.Time
 	deadline time.Time
 	request  guardRequest // what the node has yet to do
@@ -77,12 +79,6 @@ func (cs *clientSession) doubtCommits(ctx context.Context, to Target, msgs []byt
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	slow := time.Since(cs.silentSince) >= slowResponse
-	// Without the catalog of the database's functions, a slow query that calls one would be held back like a write.
-	if slow && cs.state.QueryNeedsCatalog() {
-		cs.catalog.check()
-		cs.catalog.await()
-		cs.routines.update()
-	}
 	doubt = max(cs.state.DoubtCommits(msgs, slow), cs.doubtLevel(msgs))
 	if cs.state.WasWarned() {
 		cs.g.expose(ctx, to)
@@ -119,7 +115,7 @@ func (h *heldResponse) await(ctx context.Context) bool {
 		if h.doubt == pgsession.NoDoubt && h.exposed == nil {
 			return true
 		}
-		if time.Since(h.since) >= slowResponse {
+		if time.Since(h.since) >= slowResponse && !h.awaitsCatalog {
 			h.reportExposed(ctx)
 		}
 	}
@@ -139,6 +135,9 @@ func (h *heldResponse) review() {
 	cs := h.cs
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
+	if h.doubt == pgsession.SlowAndUnwarned {
+		h.reviewSlow()
+	}
 	level := cs.doubtLevel(h.msgs)
 	if h.doubt <= pgsession.Stored {
 		h.doubt = level
@@ -150,6 +149,22 @@ func (h *heldResponse) review() {
 	cancelled := h.doubt == pgsession.Cancelled || cs.state.Cancelled()
 	if soon := time.Now().Add(time.Duration(cs.g.cancelledCommitWait.Load())); cancelled && soon.Before(h.deadline) {
 		h.deadline = soon
+	}
+}
+
+// reviewSlow ends the doubt about a slow response once a catalog shows that it is no write, or that Postgres would have
+// warned. Without one, every slow statement is doubted, and would fail while replication is stalled. The caller holds
+// cs.mu.
+func (h *heldResponse) reviewSlow() {
+	cs := h.cs
+	cs.routines.update()
+	if cs.state.ClearSlowDoubt() {
+		h.doubt = pgsession.NoDoubt
+	}
+	canRead := cs.client.CanReauthenticate() && cs.routines.failure == ""
+	h.awaitsCatalog = canRead && cs.state.LacksCatalog()
+	if h.awaitsCatalog {
+		cs.catalog.check()
 	}
 }
 

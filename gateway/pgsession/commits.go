@@ -86,7 +86,7 @@ func (s *Session) DoubtCommits(b []byte, slow bool) CommitDoubt {
 	s.commits.warned = s.commits.warned || (warns && !bytes.Contains(b, []byte("\x00C57P01\x00")))
 	if s.commits.cancels > 0 || warns {
 		s.doubtBatches(Cancelled)
-	} else if slow && s.mayLackWarnings() && !s.onlyQueries() {
+	} else if slow && s.mayCommitUnwarned() {
 		s.doubtBatches(SlowAndUnwarned)
 	}
 	switch {
@@ -97,6 +97,21 @@ func (s *Session) DoubtCommits(b []byte, slow bool) CommitDoubt {
 	}
 	return s.batches[0].commitDoubt // later batches have no higher one
 }
+
+// ClearSlowDoubt withdraws SlowAndUnwarned if the session's present catalog gives no ground for it, and reports whether
+// that has left no doubt.
+func (s *Session) ClearSlowDoubt() bool {
+	if len(s.batches) == 0 || s.batches[0].commitDoubt == Cancelled || s.mayCommitUnwarned() {
+		return false
+	}
+	for _, bt := range s.batches { // later ones have no higher doubt than the first
+		bt.commitDoubt = NoDoubt
+	}
+	return true
+}
+
+// LacksCatalog reports whether the session has never had a catalog.
+func (s *Session) LacksCatalog() bool { return s.routines.catalog == nil }
 
 // WasWarned reports whether DoubtCommits has seen the warning of a cancelled wait since the last call. Postgres sends
 // that just before it shows the commit to other sessions.
@@ -119,6 +134,9 @@ func warnsOfCancelledWait(b []byte) (warns bool) {
 	}
 	return warns
 }
+
+// mayCommitUnwarned reports whether the outstanding statements may commit, and a cancel of that go unnoticed.
+func (s *Session) mayCommitUnwarned() bool { return s.mayLackWarnings() && !s.onlyQueries() }
 
 // mayLackWarnings reports whether the session expects synchronous commits, and might not hear of a cancelled one.
 func (s *Session) mayLackWarnings() bool {
@@ -144,16 +162,10 @@ var (
 // replication is stalled. Without a catalog, any routine may be volatile.
 func (s *Session) onlyQueries() bool {
 	sql, isQuery := s.outstandingQuery()
-	return isQuery && !s.QueryNeedsCatalog() && !s.routines.catalog.callsVolatile([]byte(sql))
-}
-
-// QueryNeedsCatalog reports whether DoubtCommits would take a slow query for a write only because there is no catalog.
-func (s *Session) QueryNeedsCatalog() bool {
-	if s.routines.catalog != nil {
-		return false
+	if s.LacksCatalog() {
+		return isQuery && len(callsIn([]byte(sql))) == 0
 	}
-	sql, isQuery := s.outstandingQuery()
-	return isQuery && len(callsIn([]byte(sql))) > 0
+	return isQuery && !s.routines.catalog.callsVolatile([]byte(sql))
 }
 
 // outstandingQuery returns the only outstanding statement, and whether it names no write.

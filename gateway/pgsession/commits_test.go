@@ -49,6 +49,36 @@ func TestDoubtWithoutCatalog(t *testing.T) {
 	}
 }
 
+// TestClearSlowDoubt: a catalog that comes late judges a slow response as one that was there would have.
+func TestClearSlowDoubt(t *testing.T) {
+	const quiet = "Q SET client_min_messages = 'ERROR' | > C | > Z I | "
+	for _, c := range []struct {
+		script       string
+		cancel, want bool
+	}{
+		{"Q set work_mem = '8MB'", false, true},
+		{"Q insert", false, true},
+		{"Q insert", true, false},
+		{quiet + "Q select count(*) from t", false, true},
+		{quiet + "Q select charge()", false, false},
+		{quiet + "Q insert", false, false},
+	} {
+		s := NewSession()
+		play(s, c.script)
+		if s.DoubtCommits(parseMessage("C"), true) != SlowAndUnwarned || s.ClearSlowDoubt() {
+			t.Errorf("%+v: there is no doubt without a catalog", c)
+		}
+		if c.cancel {
+			s.CancelSent()()
+		}
+		s.UseCatalog(catalogOf(t, routine{name: "charge", language: "sql", volatility: "v"}))
+		cleared := s.ClearSlowDoubt()
+		if passes := s.DoubtCommits(parseMessage("Z I"), false) == NoDoubt; cleared != c.want || passes != c.want {
+			t.Errorf("%+v: cleared %t, and the rest passes: %t", c, cleared, passes)
+		}
+	}
+}
+
 // TestLateCancel: a cancel that is still on its way may hit the next statement.
 func TestLateCancel(t *testing.T) {
 	s := NewSession()
