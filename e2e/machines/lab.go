@@ -213,10 +213,18 @@ func (l *Lab) boot(ctx context.Context, machine string, withAddress bool) error 
 		return err
 	})
 	if err != nil {
-		text, _ := os.ReadFile(l.path(machine, "log"))
-		return fmt.Errorf("boot %s: %w\n%s", machine, err, text)
+		return fmt.Errorf("boot %s: %w\n%s", machine, err, l.DockerLog(machine))
 	}
 	return nil
+}
+
+// DockerLog is what a machine's Docker has logged in all its boots, or why that cannot be read.
+func (l *Lab) DockerLog(machine string) string {
+	text, err := os.ReadFile(l.path(machine, "log"))
+	if err != nil {
+		return err.Error()
+	}
+	return string(text)
 }
 
 // daemonConfig pins the storage layout that loadImages relies on. Newer Docker versions default to another one. A

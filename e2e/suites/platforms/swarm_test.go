@@ -41,6 +41,7 @@ func onBothNetworks(t *testing.T, events func(*swarm) []event) {
 	for _, network := range []string{"host", "overlay"} {
 		t.Run(network, func(t *testing.T) {
 			s := &swarm{site: startSite(t, "com.docker.swarm.service.name=pgquorum_"), image: harness.Image()}
+			t.Cleanup(s.logGossip)
 			s.bootstrap(network == "overlay")
 			for _, e := range events(s) {
 				s.runEvent(event{e.name, e.maxChanges, func(at *site, primary string) {
@@ -57,6 +58,19 @@ type swarm struct {
 	*site
 	dir   string
 	image string // the last good one
+}
+
+// gossipLine matches what Docker logs of the gossip by which the machines of a Swarm learn each other's DNS names.
+var gossipLine = regexp.MustCompile(`(?im)^.*(?:gossip|memberlist|networkdb|bootstrap|bulk sync|Starting up).*\n`)
+
+// logGossip shows, after a failure, whether a machine was left without the names of the others' containers.
+func (s *swarm) logGossip() {
+	if !s.t.Failed() {
+		return
+	}
+	for _, m := range harness.HostNames {
+		s.t.Logf("==== the Docker of %s\n%s", m, strings.Join(gossipLine.FindAllString(s.lab.DockerLog(m), -1), ""))
+	}
 }
 
 // runDocker runs a Docker command on a machine.
