@@ -48,12 +48,16 @@ func idleStack(t *testing.T) *stack.Stack {
 	return tc.Stack
 }
 
+// releaseWait covers a node's next release of memory, which comes after a quarter of its age. On a busy machine a node is
+// minutes old before it is measured.
+const releaseWait = 2 * time.Minute
+
 // TestIdleMemory enforces the memory limits of an idle node.
 func TestIdleMemory(t *testing.T) {
 	s := idleStack(t)
 	for _, node := range s.Nodes() {
 		var f harness.Footprint
-		err := docker.Wait(harness.Deadline(t, 20*time.Second), node+" to give memory back once it is at rest", func(context.Context) error {
+		err := docker.Wait(harness.Deadline(t, releaseWait), node+" to give memory back once it is at rest", func(context.Context) error {
 			f = harness.MeasureFootprint(t, s, node)
 			return harness.ErrorIf(f.RSS > rssLimit || f.PSS > pssLimit || f.Gateway > gatewayLimit, fmt.Sprintf("PID 1 has %d kB, the gateway %d kB", f.RSS, f.Gateway))
 		})
