@@ -60,6 +60,11 @@ func (k *catalogKeeper) keep() {
 	k.timer.Reset(catalogKeepInterval)
 }
 
+// canRead reports whether a check may bring a catalog: the gateway can log in as the session's role, and that was not refused.
+func (k *catalogKeeper) canRead() bool {
+	return k.cs.client.CanReauthenticate() && k.cs.routines.failure == ""
+}
+
 // check begins a check of the catalog if one is due.
 func (k *catalogKeeper) check() {
 	cs := k.cs

@@ -62,7 +62,7 @@ func (cs *clientSession) judgeRoutines() bool {
 	shared := cs.routines.shared
 	cs.routines.update()
 	cs.state.UseCurrentCatalog(shared.current())
-	if cs.state.KnowsRoutines() || !cs.client.CanReauthenticate() || cs.routines.failure != "" {
+	if cs.state.KnowsRoutines() || !cs.catalog.canRead() {
 		return true
 	}
 	// A change of the schema has outdated the catalog. The gateway has read its SQL, so it matters only if it has named

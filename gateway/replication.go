@@ -161,8 +161,7 @@ func (h *heldResponse) reviewSlow() {
 	if cs.state.ClearSlowDoubt() {
 		h.doubt = pgsession.NoDoubt
 	}
-	canRead := cs.client.CanReauthenticate() && cs.routines.failure == ""
-	h.awaitsCatalog = canRead && cs.state.LacksCatalog()
+	h.awaitsCatalog = cs.catalog.canRead() && cs.state.LacksCatalog()
 	if h.awaitsCatalog {
 		cs.catalog.check()
 	}
