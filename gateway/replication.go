@@ -44,7 +44,7 @@ type heldResponse struct {
 	doubt   pgsession.CommitDoubt
 	exposed *primaryTerm // the report of an exposed commit; nil: none
 
-	awaitsCatalog bool // one may yet show that the doubt has no ground
+	awaitsCatalog bool // one may yet show that Postgres would have warned
 
 	since    time.Time
 	deadline time.Time
@@ -161,10 +161,11 @@ func (h *heldResponse) reviewSlow() {
 	if cs.state.ClearSlowDoubt() {
 		h.doubt = pgsession.NoDoubt
 	}
-	h.awaitsCatalog = cs.catalog.canRead() && cs.state.LacksCatalog()
-	if h.awaitsCatalog {
+	catalogIsDue := cs.catalog.canRead() && cs.state.LacksCatalog()
+	if catalogIsDue {
 		cs.catalog.check()
 	}
+	h.awaitsCatalog = catalogIsDue && !cs.state.AsksForNoWarnings()
 }
 
 // reportExposed holds back the responses of all sessions, which may see this commit. That is done only once replication

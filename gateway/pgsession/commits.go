@@ -113,6 +113,9 @@ func (s *Session) ClearSlowDoubt() bool {
 // LacksCatalog reports whether the session has never had a catalog.
 func (s *Session) LacksCatalog() bool { return s.routines.catalog == nil }
 
+// AsksForNoWarnings reports whether the client itself may have turned warnings off, whatever a catalog says.
+func (s *Session) AsksForNoWarnings() bool { return s.commits.noWarnings }
+
 // WasWarned reports whether DoubtCommits has seen the warning of a cancelled wait since the last call. Postgres sends
 // that just before it shows the commit to other sessions.
 func (s *Session) WasWarned() bool {
