@@ -387,6 +387,33 @@ func TestContractStallSparesOthers(t *testing.T) {
 	})
 }
 
+// TestContractExposedWithoutCatalog: a client has turned warnings off, and another session cancels its commit. The
+// gateway reports that as exposed although it still waits for a catalog (PROTOCOL 16.26.b).
+func TestContractExposedWithoutCatalog(t *testing.T) {
+	pgtest.Each(t, func(t *testing.T, lab *pgtest.Lab) {
+		f := newStalling(t, lab)
+		f.one("create table t (i int)")
+		pgtest.Query(t, f.pg.Conn(), "begin; lock table pg_foreign_table") // which a catalog is read from
+		quiet := f.connect("client_min_messages=error")
+		defer quiet.Close(t.Context())
+		f.stall()
+
+		inserted := begin(t.Context(), quiet, "insert into t values (1)")
+		pid := f.backend("wait_event = 'SyncRep'")
+		f.waitSession(func(cs *clientSession) bool {
+			return cs.state.LacksCatalog() && time.Since(cs.silentSince) >= slowResponse
+		})
+		f.one(fmt.Sprintf("select pg_cancel_backend(%d)", pid))
+		pgtest.Wait(t, "the commit is reported as exposed", testTimeout, f.isExposed)
+
+		// A gateway that gives up reports it too, but then the client has got 08007.
+		f.resume()
+		if a := <-inserted; a.code != "" {
+			t.Errorf("the replicated commit gets %s", a.code)
+		}
+	})
+}
+
 // TestContractWithheldCancel: a client that has cancelled its commit finds no row, and its retry waits. A cancel that
 // another gateway's client has suffered is known to this one (PROTOCOL 16.26.b).
 func TestContractWithheldCancel(t *testing.T) {
