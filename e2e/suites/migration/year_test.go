@@ -16,6 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/e2e/internal/release"
 	"github.com/pgquorum/pgquorum/e2e/seed"
+	"github.com/pgquorum/pgquorum/tools/manual"
 	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
@@ -72,6 +73,45 @@ func TestYearOfRelease(t *testing.T) {
 			}
 			y.leave()
 		})
+	}
+}
+
+// TestSwapOfReleaseUpdates: a project that 0.4.0 has swapped is updated by the manual's step. It keeps every row, and the
+// backups that 0.4.0 has made restore.
+func TestSwapOfReleaseUpdates(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	for _, l := range []layout{{nodes: 1, backups: true}, {nodes: 3, backups: true}} {
+		t.Run(l.String(), func(t *testing.T) {
+			y := newYear(t, l, "")
+			y.swap(harness.ReleasedImage(t, release.V040))
+			y.step("write rows that are only in the WAL", commands())
+			then, ordersThen := y.swapped.Sh(sqlDB+"-c 'select now()'"), y.lastOrder
+			y.requireVersion("pgquorum " + release.V040.Commit)
+
+			y.step("update", func(y *year) {
+				y.printed = y.swapped.Sh(strings.Replace(manual.Block(t, "update-pgquorum"), "pgquorum:18", harness.Image(), 1))
+			})
+			y.requireVersion(y.swapped.Sh("docker run --rm " + harness.Image() + " version"))
+			y.requireBackedUp(then, ordersThen)
+			y.requireBackedUp("latest", y.lastOrder)
+			y.leave()
+		})
+	}
+}
+
+// requireVersion asks the gateway and every node.
+func (y *year) requireVersion(want string) {
+	const script = "for service in $(docker compose ps --services | grep ^db); do docker compose exec -T $service pgquorum version; done | sort -u"
+	if got := y.swapped.Sh(script); got != want {
+		y.t.Fatalf("the project runs %q, want %q", got, want)
+	}
+}
+
+// requireBackedUp counts the orders that the backups have of a moment.
+func (y *year) requireBackedUp(moment string, want int) {
+	got := y.swapped.Sh(inDB + "pgquorum dump --at '" + moment + "' -d shop -t orders --data-only --inserts | grep -c ^INSERT")
+	if got != fmt.Sprint(want) {
+		y.t.Fatalf("at %s the backups have %s orders, want %d", moment, got, want)
 	}
 }
 

@@ -7,6 +7,7 @@ package platforms
 import (
 	"fmt"
 	"slices"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -84,6 +85,32 @@ func TestSpreadPerimeter(t *testing.T) {
 	for _, machine := range []string{first, second} {
 		p.await(machine, asApp("UPDATE notes SET note = note RETURNING note")+" | grep before")
 	}
+}
+
+// TestSpreadOfReleaseUpdates: a project that 0.4.0 has spread is updated by the manual's step. It keeps every row, and the
+// backups that 0.4.0 has made restore.
+func TestSpreadOfReleaseUpdates(t *testing.T) {
+	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
+	p, released := startWeakProject(t)
+	for _, machine := range []string{first, second, third} {
+		p.asRoot(machine, "install -d "+sharedBackups)
+	}
+	p.shareBackups()
+	p.run(first, strings.NewReplacer("pgquorum:18", released, "--hosts", "--backup "+sharedBackups+" --hosts").Replace(p.block("spread")))
+	p.run(first, nodeCommand+"backup --wait; "+asApp("INSERT INTO notes VALUES ('in the WAL')"))
+	then := strings.TrimSpace(p.sh(first, asApp("SELECT now()")))
+	p.run(first, asApp("INSERT INTO notes VALUES ('before the update')"))
+	const versions = "for service in db db-node; do docker compose exec -T $service pgquorum version; done | sort -u"
+	p.run(second, versions, "^pgquorum "+release.V040.Commit+`\n$`)
+
+	p.run(first, p.block("spread-update"))
+	current := p.sh(first, "docker run --rm pgquorum:18 version")
+	for _, machine := range []string{first, second, third} {
+		p.run(machine, versions, "^"+regexp.QuoteMeta(strings.TrimSpace(current))+`\n$`)
+	}
+	p.run(first, asApp("INSERT INTO notes VALUES ('updated'); SELECT count(*) FROM notes"), `^4\n$`)
+	p.run(second, nodeCommand+"dump --at '"+then+"' -d feeds -t notes", `;\nprivate\nin the WAL\n\\\.`)
+	p.run(second, nodeCommand+"dump --at latest -d feeds -t notes", `;\nprivate\nin the WAL\nbefore the update\nupdated\n\\\.`)
 }
 
 // startWeakProject starts the single server on the first machine, with one row. All machines also get the image of 0.4.0.
