@@ -69,10 +69,11 @@ func TestAnswersAfterRestore(t *testing.T) {
 	tc.MustSQL(tc.PrimaryNode(), "select pg_create_restore_point('empty')")
 	tc.SwitchOverTo("pg2")
 	tc.Confirm("pg2", "pgquorum restore --at point:empty")
-	tc.MustSQL(tc.AwaitRedundancy().Primary, harness.BelieversTable)
+	tc.MustSQL(tc.AwaitRedundancy().Primary, "create extension pg_walinspect; "+harness.BelieversTable)
 	believers := harness.StartBelievers(tc.Ctx, address, time.Millisecond)
 	tc.Eventually("commits with both outcomes", func(ctx context.Context) error {
 		st := tc.AwaitRedundancy()
+		awaitMarkers(tc, st.Primary)
 		tc.Must(tc.KillPostmaster(ctx, st.Primary))
 		_, err := tc.WaitEpoch(ctx, st.Epoch)
 		tc.Must(err)
@@ -84,6 +85,15 @@ func TestAnswersAfterRestore(t *testing.T) {
 	if t.Logf("answers: %v; interrupted commits: %v", answers, n); n["unknown"] > 0 {
 		t.Error("some outcomes are unknown")
 	}
+}
+
+// awaitMarkers waits until the gateway marks commits. Before it has read a server's catalog, they stay in doubt (PROTOCOL 17.7).
+func awaitMarkers(tc *harness.Cluster, primary string) {
+	from := tc.MustSQL(primary, "select pg_current_wal_flush_lsn()")
+	tc.Eventually("markers in the WAL of "+primary, func(ctx context.Context) error {
+		found, err := tc.SQL(ctx, primary, "select count(*) > 20 from pg_get_wal_records_info('"+from+"', pg_current_wal_flush_lsn()) where resource_manager = 'LogicalMessage'")
+		return errors.Join(err, harness.ErrorIf(found != "t", "there are too few"))
+	})
 }
 
 const (
