@@ -60,9 +60,7 @@ func StartCluster(t *testing.T, set Options) *Cluster {
 // StartIdleCluster is StartCluster without writers.
 func StartIdleCluster(t *testing.T, set Options) *Cluster {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(testContext(t), time.Duration(cmp.Or(set.Minutes, 25))*time.Minute)
-	t.Cleanup(cancel)
-	dir := t.TempDir()
+	ctx, dir := Deadline(t, set.timeout()), t.TempDir()
 	override, err := set.writeOverride(dir)
 	if err != nil {
 		t.Fatal(err)

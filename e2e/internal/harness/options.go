@@ -5,12 +5,14 @@
 package harness
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/machines"
 )
@@ -38,6 +40,8 @@ type Options struct {
 	SecondSite  bool          // the writers also try the slot's spare ports
 	NoLogDump   bool          // the test prints its own diagnostics on failure
 }
+
+func (s Options) timeout() time.Duration { return time.Duration(cmp.Or(s.Minutes, 25)) * time.Minute }
 
 // initScript creates one object of each kind that the dump comparison should cover.
 const initScript = `

@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/release"
@@ -21,7 +20,7 @@ import (
 // are kept.
 func StartReleasedCluster(t *testing.T, r release.Release, set Options, secrets string) *Cluster {
 	t.Helper()
-	ctx, root := Deadline(t, 10*time.Minute), t.TempDir()
+	ctx, root := Deadline(t, set.timeout()), t.TempDir()
 	tc := &Cluster{Slot: Reserve(t), T: t, Ctx: ctx, Image: set.Image}
 	file, err := docker.Run(ctx, nil, "git", "show", r.Commit+":compose/docker-compose.yml")
 	tc.Must(errors.Join(err, os.Mkdir(filepath.Join(root, "compose"), 0o755)))
