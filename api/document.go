@@ -99,7 +99,7 @@ func bootstrapProgress(v *view.View) string {
 		return "there is no database: initialization has failed on " + string(s.NameOf(s.Founder))
 	}
 	if s.Phase == cluster.PhaseBlank {
-		return "the database is being prepared on " + string(s.NameOf(s.Founder)) + "; the other nodes clone it afterwards"
+		return "the database is being prepared on " + string(s.NameOf(s.Founder))
 	}
 	return "the database is on " + string(s.NameOf(s.Founder)) + "; clients are accepted once a second node has cloned it"
 }

@@ -34,7 +34,7 @@ func TestBackupsLacking(t *testing.T) {
 // TestFirstStart: the status reports the progress of the bootstrap.
 func TestFirstStart(t *testing.T) {
 	want := map[string]string{
-		"the database is initialized": "the database is being prepared on pg1; the other nodes clone it afterwards",
+		"the database is initialized": "the database is being prepared on pg1",
 		"the database is cloned":      "the database is on pg1; clients are accepted once a second node has cloned it",
 	}
 	for _, s := range situations() {
