@@ -250,7 +250,8 @@ func (s *site) checkRowsOnAllNodes() {
 	for _, w := range s.writers {
 		h := w.Snapshot()
 		for _, n := range harness.HostNames {
-			ctx, cancel := context.WithTimeout(s.ctx, 20*time.Second)
+			// On an overlay, the route to a new container may come only with one of Docker's syncs, which are 30 s apart.
+			ctx, cancel := context.WithTimeout(s.ctx, harness.HangTimeout)
 			s.must(docker.Wait(ctx, n+" to hold everything", func(ctx context.Context) error {
 				cfg, err := pgx.ParseConfig(s.dsn(n, ""))
 				if err != nil {

@@ -68,7 +68,7 @@ func (s *swarm) logGossip() {
 	if !s.t.Failed() {
 		return
 	}
-	for _, m := range harness.HostNames {
+	for _, m := range slices.Concat(harness.HostNames, []string{harness.AppHost}) {
 		s.t.Logf("==== the Docker of %s\n%s", m, strings.Join(gossipLine.FindAllString(s.lab.DockerLog(m), -1), ""))
 	}
 }
