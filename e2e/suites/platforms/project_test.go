@@ -234,7 +234,9 @@ func (p *project) cutPowerAndBoot(boot func(machine string)) {
 // leave runs deploy on one machine, and expects the single server on another, or the same.
 func (p *project) leave(from, server string) {
 	p.t.Helper()
-	p.during("leave", []string{server}, func() { p.run(from, p.block("spread-leave"), "runs the single server") })
+	p.during("leave", []string{server}, func() {
+		p.run(from, p.block("spread-leave"), "runs the single server", `old data is in feeds_feeds\n`)
+	})
 	p.run(server, "docker compose exec -T db test ! -e /usr/local/bin/pgquorum; ls; docker compose ps -a --services | sort", `\napp\ndb\n$`)
 	p.run(server, "docker ps -aq -f name=db-starter", `^$`)
 	for _, machine := range p.machinesWithUsers() {

@@ -357,7 +357,7 @@ leave() {
 	on "$here" forget_hosts
 	echo
 	echo "Only $(address "$first") has a database now, so send your users there, and run 'docker compose down' on the other machines."
-	echo "Once you have checked your newest rows, delete the database's volumes on those. 'down -v' would delete your application's too."
+	echo "Once you have checked your newest rows, delete the old data on those, and only there. 'down -v' would delete your application's volumes too."
 }
 
 main "$@"

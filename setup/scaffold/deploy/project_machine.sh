@@ -207,14 +207,14 @@ check_admission() {
 		"Add rules with a password for those addresses, reload the server, and deploy again."
 }
 
-# data_source prints the host directory or the volume that the node gets for its data, if that exists.
+# data_source DIRECTORY prints the host directory or the volume that those files give the node for its data, if that exists.
 data_source() {
 	if [ -n "$(entry data-directory)" ]; then
 		directory=$(on_host "$(entry data-directory)")
 		[ ! -d "$directory" ] || echo "$directory"
 		return
 	fi
-	read_config "$state/new"
+	read_config "$1"
 	key=$(section "$pg" | awk -v mount="$(entry data-mount)" '$1 == "source:" {source = $2} $1 == "target:" && $2 == mount {print source}')
 	volume=$(section "$key" volumes | sed -n 's/^    name: //p')
 	if docker volume inspect "$volume" >/dev/null 2>&1; then echo "$volume"; fi
@@ -222,7 +222,7 @@ data_source() {
 
 # check_no_database IMAGE is for a new machine. Its node would offer such data to the cluster, or stand aside for it.
 check_no_database() {
-	source=$(data_source)
+	source=$(data_source "$state/new")
 	[ -n "$source" ] || return 0
 	found=$(docker run --rm --network none -u 0 -v "$source:/found:ro" --entrypoint find "$1" \
 		/found -maxdepth 5 -path '*/global/pg_control' ! -path '*/pgquorum-cluster/*')
@@ -442,6 +442,9 @@ leave_elsewhere() {
 	remove_containers "$starter" "$db" "$pg"
 	rm -f "$dir/$place/$own/deployed"
 	echo "stopped the database's containers"
+	is_installed || return 0
+	source=$(data_source "$dir")
+	[ -z "$source" ] || echo "the node's old data is in $source"
 }
 
 # forget_hosts makes the next init a swap on one host again.
