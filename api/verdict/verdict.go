@@ -88,7 +88,7 @@ func judge(d status.Doc, all []Finding) (Level, string) {
 	}
 	switch {
 	case d.Phase == status.PhaseRemoved:
-		return Error, "no longer includes " + d.Node
+		return Error, "no longer includes this node, " + d.Node // its name may have gone to another
 	case d.Phase == status.PhasePlain:
 		return Error, "needs attention: no backups are taken"
 	case d.Phase == status.PhaseWaiting:
