@@ -5,6 +5,7 @@
 package harness
 
 import (
+	"cmp"
 	"errors"
 	"os"
 	"path/filepath"
@@ -20,6 +21,7 @@ import (
 // are kept.
 func StartReleasedCluster(t *testing.T, r release.Release, set Options, secrets string) *Cluster {
 	t.Helper()
+	set.Minutes = cmp.Or(set.Minutes, 10)
 	ctx, root := Deadline(t, set.timeout()), t.TempDir()
 	tc := &Cluster{Slot: Reserve(t), T: t, Ctx: ctx, Image: set.Image}
 	file, err := docker.Run(ctx, nil, "git", "show", r.Commit+":compose/docker-compose.yml")

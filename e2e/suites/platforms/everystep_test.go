@@ -18,9 +18,6 @@ func TestEveryStep(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
 	newer := harness.OfficialImage(t, "18")
 	p := startProjectOn(t, "15", newer)
-	for _, machine := range []string{first, second, third} {
-		p.asRoot(machine, "install -d -m 1777 "+sharedBackups)
-	}
 	p.shareBackups()
 	step := func(name, script string, patterns ...string) {
 		p.during(name, []string{first}, func() { p.run(first, script, patterns...) })

@@ -34,6 +34,7 @@ type site struct {
 	nextImage string // a second tag of the image under test, for updates
 	password  string
 	toNodes   machines.ClientNetwork // of the clients that connect without a gateway
+	lateRoute time.Duration          // how long that network may lack the route to a new container
 	writers   []writer
 	outages   []string // a line for each fault
 }
@@ -250,8 +251,7 @@ func (s *site) checkRowsOnAllNodes() {
 	for _, w := range s.writers {
 		h := w.Snapshot()
 		for _, n := range harness.HostNames {
-			// On an overlay, the route to a new container may come only with one of Docker's syncs, which are 30 s apart.
-			ctx, cancel := context.WithTimeout(s.ctx, harness.HangTimeout)
+			ctx, cancel := context.WithTimeout(s.ctx, 20*time.Second+s.lateRoute)
 			s.must(docker.Wait(ctx, n+" to hold everything", func(ctx context.Context) error {
 				cfg, err := pgx.ParseConfig(s.dsn(n, ""))
 				if err != nil {

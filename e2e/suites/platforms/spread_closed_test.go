@@ -71,17 +71,18 @@ func TestSpreadIPv6(t *testing.T) {
 	p.run(second, "docker compose up -d; "+asApp("INSERT INTO notes VALUES ('to the first')"))
 	p.run(second, nodeCommand+"switchover db3; "+asApp("INSERT INTO notes VALUES ('to the third')"))
 
-	p.run(first, p.block("spread-leave"))
+	p.run(first, p.block("spread-leave"), `db2: .*old data is in /.*/feeds/data\n`)
 	p.await(first, asApp("INSERT INTO notes VALUES ('alone') ON CONFLICT DO NOTHING"))
 	p.run(first, initHosts("fd00::1,fd00::2,fd00::3")+deployLine)
 	p.run(third, psql("SELECT count(*) FROM notes"), `^4\n$`)
 }
 
+// shareBackups makes sharedBackups the same directory on all machines.
 func (p *project) shareBackups() {
 	p.t.Helper()
 	share := p.t.TempDir()
 	for _, machine := range []string{first, second, third} {
-		p.asRoot(machine, fmt.Sprintf("mount --bind %s %s; chmod 1777 %[2]s", share, sharedBackups))
+		p.asRoot(machine, fmt.Sprintf("mkdir -p %[2]s; mount --bind %[1]s %[2]s; chmod 1777 %[2]s", share, sharedBackups))
 	}
 }
 

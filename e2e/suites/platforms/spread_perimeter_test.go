@@ -92,9 +92,6 @@ func TestSpreadPerimeter(t *testing.T) {
 func TestSpreadOfReleaseUpdates(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
 	p, released := startWeakProject(t)
-	for _, machine := range []string{first, second, third} {
-		p.asRoot(machine, "install -d "+sharedBackups)
-	}
 	p.shareBackups()
 	p.run(first, strings.NewReplacer("pgquorum:18", released, "--hosts", "--backup "+sharedBackups+" --hosts").Replace(p.block("spread")))
 	p.run(first, nodeCommand+"backup --wait; "+asApp("INSERT INTO notes VALUES ('in the WAL')"))

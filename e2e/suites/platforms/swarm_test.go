@@ -139,7 +139,8 @@ func (s *swarm) bootstrap(overlay bool) {
 	s.must(err)
 	inContainer := s.lab.In(harness.AppHost, c.Pid)
 	if overlay {
-		s.toNodes = inContainer
+		// The route to a new container may come only with one of Docker's syncs, which are 30 s apart.
+		s.toNodes, s.lateRoute = inContainer, harness.HangTimeout
 		s.startWriter("gateway", s.dsn("db", ""), inContainer)
 		return
 	}
