@@ -25,9 +25,21 @@ const (
 	containerMutantsTest = "TestContainerMutants"
 )
 
+func prepareDocker() job { return build("docker", "images/prepare", "docker", "compose") }
+
+// baseImage fetches or makes the base ahead of buildImage, which would otherwise do so itself.
+func (p planner) baseImage() []job {
+	if p.keepImages {
+		return nil
+	}
+	j := build("base", "images/build", p.base)
+	j.load, j.after = oneCPU, []job{prepareDocker()}
+	return []job{j}
+}
+
 // buildImage returns the builds for a target of the Dockerfile.
 func (p planner) buildImage(base, image, target string) []job {
-	docker := build("docker", "images/prepare", "docker", "compose")
+	docker := prepareDocker()
 	if p.keepImages {
 		return []job{docker}
 	}

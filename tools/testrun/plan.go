@@ -33,7 +33,9 @@ func (p planner) plan(target string) ([]job, error) {
 	case "test":
 		p.compileOnHost = true // the other targets test the whole Dockerfile
 		smoke := filter(p.ofKind(containerTest), func(t test) bool { return t.has(needs.Smoke) })
-		return slices.Concat(p.unit("-count=1"), p.fewSeeds(), p.size(), p.containers(smoke, "", longLimit)), nil
+		unit := p.unit("-count=1")
+		unit[0].load = oneCPU // it begins with minutes of compiling, while the base image mostly waits for the network and the disk
+		return slices.Concat(p.baseImage(), unit, p.fewSeeds(), p.size(), p.containers(smoke, "", longLimit)), nil
 	case "test-slow":
 		// The contract tests are short, so they fill the pool while the last container tests end.
 		return slices.Concat(p.race(), p.simulation(), model(),

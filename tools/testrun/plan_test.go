@@ -78,13 +78,27 @@ func TestSelection(t *testing.T) {
 func TestReleaseCheckHasTheStagesOfCI(t *testing.T) {
 	p := samplePlanner(t)
 	stages := func(jobs []job) []string {
-		return slices.Sorted(slices.Values(distinct(jobs, func(j job) string { return stageOf(j.name) })))
+		return slices.Sorted(slices.Values(distinct(withBuilds(jobs), func(j job) string { return stageOf(j.name) })))
 	}
 	quick, _ := p.plan("test")
 	lint, _ := p.plan("lint")
 	slow, _ := p.plan("test-slow")
 	if got, want := stages(p.releaseCheck().jobs), stages(slices.Concat(quick, lint, slow)); !slices.Equal(got, want) {
 		t.Errorf("the stages are %v, want %v", got, want)
+	}
+}
+
+func TestBaseImageIsMadeBesideTheUnitTests(t *testing.T) {
+	p := samplePlanner(t)
+	quick, _ := p.plan("test")
+	queue := withBuilds(quick)
+	base, unit := queue[1], queue[2]
+	if base.name != "build/base" || unit.name != "unit/packages" {
+		t.Fatalf("make test begins with %s and %s", base.name, unit.name)
+	}
+	twoCPUs := pool{size: map[load]int{alone: 1, oneCPU: 2}}
+	if !twoCPUs.admits(unit, map[string]load{base.name: base.load}) {
+		t.Errorf("%s waits for %s", unit.name, base.name)
 	}
 }
 
