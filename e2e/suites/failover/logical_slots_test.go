@@ -83,7 +83,7 @@ func runConsumers(t *testing.T, image string) {
 	}
 }
 
-// startConsumer runs pg_recvlogical, which reconnects by itself.
+// startConsumer runs pg_recvlogical, which reconnects by itself. It exits if its first connection fails, so that has no timeout.
 func startConsumer(tc *harness.Cluster, slot, where string) docker.Container {
 	tc.T.Helper()
 	password, err := tc.Password()
@@ -91,7 +91,7 @@ func startConsumer(tc *harness.Cluster, slot, where string) docker.Container {
 	return harness.StartContainer(tc.T, docker.Options{
 		Image: tc.Image, Env: []string{"PGPASSWORD=" + password}, Name: harness.UniqueName(tc.T) + "-" + slot,
 		Flags: []string{"--network", tc.Project() + "_default", "--tmpfs", "/var/lib/postgresql", "--entrypoint", "pg_recvlogical"},
-		Args: []string{"-d", where + " user=postgres dbname=postgres connect_timeout=2", "--slot", slot, "--start", "-f", "-", "-s", "1", "-F", "1",
+		Args: []string{"-d", where + " user=postgres dbname=postgres", "--slot", slot, "--start", "-f", "-", "-s", "1", "-F", "1",
 			"-o", "skip-empty-xacts=1"},
 	})
 }
