@@ -96,7 +96,7 @@ on_host() {
 	case $1 in
 		/*) echo "$1" ;;
 		\~/*) echo "$HOME/${1#??}" ;;
-		*) echo "$dir/$place/$1" ;;
+		*) echo "$dir/$place/${1#./}" ;;
 	esac
 }
 
