@@ -251,7 +251,7 @@ func (s *site) checkRowsOnAllNodes() {
 	for _, w := range s.writers {
 		h := w.Snapshot()
 		for _, n := range harness.HostNames {
-			ctx, cancel := context.WithTimeout(s.ctx, 20*time.Second+s.lateRoute)
+			ctx, cancel := context.WithTimeout(s.ctx, max(20*time.Second, s.lateRoute))
 			s.must(docker.Wait(ctx, n+" to hold everything", func(ctx context.Context) error {
 				cfg, err := pgx.ParseConfig(s.dsn(n, ""))
 				if err != nil {
