@@ -122,6 +122,9 @@ const proposeInterval = 300 * time.Millisecond
 
 // New makes the machine of a node.
 func New(opt Options) *Machine {
+	if opt.InPlace { // nobody else relies on its promise, and no timeout would open the election (PROTOCOL 27.4)
+		opt.Promise = 0
+	}
 	m := &Machine{
 		opt: opt, now: opt.Start, lastDone: map[string]time.Duration{},
 		tasks:    taskState{timeouts: map[TaskKind]int{}},

@@ -3,7 +3,6 @@
 package node
 
 import (
-	"context"
 	"errors"
 	"path/filepath"
 	"sync/atomic"
@@ -27,14 +26,14 @@ type inPlace struct {
 	exit atomic.Pointer[proc.Exit] // of a Postgres that nobody has asked to stop
 }
 
-// taskFailed ends the node if the task was to start Postgres. It then waits for that end, so that the agent does not
-// kill a server that is running all the same. p may be nil.
-func (p *inPlace) taskFailed(ctx context.Context, kind agent.TaskKind, err error) {
+// taskFailed ends the node if the task was to start Postgres. It then never returns: the agent runs until the process
+// exits, and would give up its epoch, and kill a server that is running all the same. p may be nil.
+func (p *inPlace) taskFailed(kind agent.TaskKind, err error) {
 	if p == nil || (kind != agent.TaskPrepare && kind != agent.TaskStartPrimary) {
 		return
 	}
 	p.fail(err)
-	<-ctx.Done()
+	select {}
 }
 
 // addressToFollow returns "" if the volume has the user's own data, which serves as before.

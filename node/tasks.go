@@ -35,7 +35,7 @@ func (s *shell) Work(ctx context.Context, t agent.Task, progress func(string)) (
 	}
 	s.n.counters.Task(string(t.Kind), result, Now()-begun)
 	if result == "error" {
-		s.n.inPlace.taskFailed(ctx, t.Kind, err)
+		s.n.inPlace.taskFailed(t.Kind, err)
 	}
 	// Every result tells the agent on which port others reach Postgres, and whether its lock table was full.
 	r.Port, r.NoLocks = cmp.Or(s.n.opt.Config.AdvertisePort, server.pg.Port()), pgctl.IsOutOfMemory(err)
