@@ -88,29 +88,23 @@ func (tc *Cluster) CommitThroughFaults(dsn string, rounds int, faults ...Fault) 
 // acknowledged one.
 func (tc *Cluster) commitUntilInDoubt(dsn string) (d txOutcome) {
 	ctx, cancel := tc.WithTimeout(HangTimeout)
-	defer cancel()
+	defer func() { cancel() }()
 	c, err := pgx.Connect(ctx, dsn)
 	if err != nil {
 		return d
 	}
 	defer func() { _ = c.Close(ctx) }()
 	const many = 300
-	for i := range many {
-		d = txOutcome{}
-		tx, err := c.Begin(ctx)
-		if err != nil {
-			return d
-		}
-		if err := tx.QueryRow(ctx, cluster.TransactionSQL).Scan(&d.id); err != nil {
-			return txOutcome{}
-		}
-		if _, err = tx.Exec(ctx, "insert into doubt values ($1)", d.id); err == nil {
-			err = tx.Commit(ctx)
-		}
-		d.acknowledged = err == nil
-		if err != nil || i == many-1 {
+	for range many {
+		// Each transaction has the whole timeout: a kept session lives through several faults.
+		cancel()
+		ctx, cancel = tc.WithTimeout(HangTimeout)
+		if d = commitOnce(ctx, c); !d.acknowledged {
 			break
 		}
+	}
+	if d.id == "" {
+		return d
 	}
 	if err := docker.Wait(ctx, "an answer for "+d.id, func(ctx context.Context) (err error) {
 		d.reported, err = tc.TransactionStatus(ctx, d.id)
@@ -127,6 +121,22 @@ func (tc *Cluster) commitUntilInDoubt(dsn string) (d txOutcome) {
 		_ = c.QueryRow(ctx, fmt.Sprintf("select pg_xact_status('%d')", id.XID)).Scan(&d.xactStatus) // in the future: an error
 		_ = c.Close(ctx)
 	}
+	return d
+}
+
+// commitOnce inserts the id of a transaction, and commits it. The id is empty if the session has ended before it had one.
+func commitOnce(ctx context.Context, c *pgx.Conn) (d txOutcome) {
+	tx, err := c.Begin(ctx)
+	if err != nil {
+		return d
+	}
+	if err := tx.QueryRow(ctx, cluster.TransactionSQL).Scan(&d.id); err != nil {
+		return txOutcome{}
+	}
+	if _, err = tx.Exec(ctx, "insert into doubt values ($1)", d.id); err == nil {
+		err = tx.Commit(ctx)
+	}
+	d.acknowledged = err == nil
 	return d
 }
 
