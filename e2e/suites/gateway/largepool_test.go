@@ -18,7 +18,7 @@ import (
 // TestLargePool: a primary that ends without a shutdown loses no session, listener, lock or asynchronous commit, and needs
 // no rewind, and backups go on. If its target lags, it shuts down after all (PROTOCOL 10.1.i).
 func TestLargePool(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Long, needs.Alone) // the proof is tried once, and a backend that waits for a CPU does not look idle
 	store := harness.StartS3(t, t.TempDir())
 	p := startPooled(t, store.Env(), "-c", "max_connections=100", "-c", "autovacuum=off", "-c", "wal_writer_delay=10s")
 	p.ExecOnPrimary("pgquorum backup --wait")
@@ -33,7 +33,9 @@ func TestLargePool(t *testing.T) {
 	h := p.holdSwitchover()
 	p.Must(p.SignalChild(h.old, "background writer", "STOP")) // it writes WAL every 15 s, which would rightly fail the proof
 	p.do(h.admin, "set local synchronous_commit = off")
-	h.finish()
+	p.do(h.admin, "commit")
+	p.Must(<-h.done) // before the session is closed, since a backend that exits is not idle either
+	p.Must(h.admin.Close(p.Ctx))
 	p.CheckLogged(h.old, "postgres is ended without a shutdown")
 	h.expect(len(pool)+1, len(pool), pool...)
 	if p.ask(pool[1], "select pg_advisory_unlock(1)::text") != "true" {
