@@ -19,7 +19,7 @@ import (
 //
 //  1. On the last primary, whose record has a Home, the data is cleaned of the cluster's objects and moved there. The
 //     other nodes are spare: they keep their copies as they are.
-//  2. The container that has completed this stays idle, so that the single server can have the volume.
+//  2. The containers stay idle, so that the single server can have the volume.
 //  3. A container that is created afterwards frees the volume, and takes it into another cluster.
 
 const departureRetry = 10 * time.Second

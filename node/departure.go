@@ -150,7 +150,7 @@ func (l leaving) Force() error {
 func (l leaving) record(end cluster.Demotion, missed bool) (err error) {
 	o := &l.n.opt
 	l.n.log.Info("leaving the cluster")
-	r := departure.Record{End: end, Step: departure.StepEnded, DataDir: o.Postgres.DataDir, Missed: missed}
+	r := departure.Record{End: end, Step: departure.StepEnded, DataDir: o.Postgres.DataDir, Container: departure.ThisContainer(), Missed: missed}
 	if end.Primary == o.Agent.Self {
 		if r.Home, err = l.home(); err != nil {
 			return err

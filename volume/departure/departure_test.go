@@ -38,6 +38,17 @@ func expectFiles(t *testing.T, root string, want map[string]bool) {
 	}
 }
 
+// TestSpareRemovedBeforeItsLastStep: pgquorum leave returns when the last primary is done, and its user removes the
+// containers at once. The next one on a spare volume belongs to a new cluster.
+func TestSpareRemovedBeforeItsLastStep(t *testing.T) {
+	_, state, r := ended(t)
+	r.Container = "first"
+	must(t, r.Finish(t.Context(), state, "second", nil))
+	if r.Returns("first") || !r.Returns("second") {
+		t.Errorf("only the container that has seen the end stays idle: %+v", r)
+	}
+}
+
 func TestEveryStepResumes(t *testing.T) {
 	root, state, r := ended(t)
 	r.Home = &origin.Origin{Dir: root}

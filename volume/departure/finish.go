@@ -32,7 +32,10 @@ type Cleaner func(ctx context.Context, dataDir string) (notes []string, err erro
 func (r *Record) Finish(ctx context.Context, stateDir, container string, clean Cleaner) error {
 	for r.Step != StepDone {
 		next := *r
-		next.Failure, next.Container = "", container
+		next.Failure = ""
+		if r.Home != nil || r.Container == "" {
+			next.Container = container
+		}
 		if r.Failure != "" { // the command must not report it during this attempt
 			if err := next.Save(stateDir); err != nil {
 				return err

@@ -44,7 +44,8 @@ type Record struct {
 	DataDir string           `json:"data_dir,omitempty"` // empty on a witness
 	// Home is where the single server finds its data. It is set only on the volume that keeps the database.
 	Home *origin.Origin `json:"home,omitempty"`
-	// Container has completed the departure. It stays idle, however often a restart policy starts it.
+	// Container stays idle, however often a restart policy starts it. With a Home, it is the one that has completed the
+	// departure. Otherwise it is the one that has seen the end: nobody waits for a spare node before removing it.
 	Container string `json:"container,omitempty"`
 	// Missed means that the node has learnt of the end from a peer, which may be forming the next cluster already.
 	Missed bool `json:"missed,omitempty"`
