@@ -132,6 +132,9 @@ func TestLeave(t *testing.T) {
 		old = r.original()
 		r.write(old, "c")
 		r.awaitRows(old, "a,b,c")
+		r.await(db2, "pgquorum status", "has ended this cluster")
+		// As if its container had been removed before its last step.
+		r.expect(db2, "f=$(find "+r.mount+" -name departure.json); sed -i s/done/ended/ $f; cat $f", `"step":"ended"`)
 		r.docker("stop", "-t", "60", old.ID, db1.ID, db2.ID)
 
 		db3, db2, db1 = r.node("db3"), r.node("db2"), r.node("db1", "-e", "PGQUORUM_ADOPT_CHECKSUMS=yes")
