@@ -37,7 +37,7 @@ func emulatedImage(t *testing.T, mode string) string {
 
 // TestEmulated: under an emulator, which shows no process titles, a failover and a switchover end (PROTOCOL 1.10.d).
 func TestEmulated(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Long, needs.Alone) // beside other tests, an emulated login outlasts the timeout of a connection
 	tc := harness.StartCluster(t, harness.Options{Image: emulatedImage(t, "755")})
 	shown, err := tc.Exec(tc.Ctx, tc.PrimaryNode(), `cat /proc/[0-9]*/cmdline | tr '\0' '\n' | grep -e '^postgres[:] ' -e '^/usr/bin/qemu$' | sort -u`)
 	if err != nil || strings.TrimSpace(shown) != "/usr/bin/qemu" {
