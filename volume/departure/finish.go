@@ -33,7 +33,9 @@ func (r *Record) Finish(ctx context.Context, stateDir, container string, clean C
 	for r.Step != StepDone {
 		next := *r
 		next.Failure = ""
-		if r.Home != nil || r.Container == "" {
+		// A spare volume keeps the container that has seen the end, if its record names one: see Record.Container.
+		keepsContainer := r.Home == nil && r.Container != ""
+		if !keepsContainer {
 			next.Container = container
 		}
 		if r.Failure != "" { // the command must not report it during this attempt
