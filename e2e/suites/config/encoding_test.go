@@ -161,12 +161,11 @@ func TestSettingsAsSaved(t *testing.T) {
 	}
 }
 
-// TestSavedSecretsUpdate: a cluster of the last release whose secrets have a carriage return or quotes gets a rolling
-// update, one node with an empty volume, with gateways of both versions. Finally a node with the cleaned secrets joins
-// too.
+// TestSavedSecretsUpdate: a cluster of 0.4.0 whose secrets have a carriage return or quotes gets a rolling update, one
+// node with an empty volume, with gateways of both versions. Finally a node with the cleaned secrets joins too.
 func TestSavedSecretsUpdate(t *testing.T) {
 	needs.Declare(t, needs.Long)
-	old, h := harness.ReleasedImage(t, release.Last()), newDockerRunCluster(t)
+	old, h := harness.ReleasedImage(t, release.V040), newDockerRunCluster(t)
 	const peers = "PGQUORUM_PEERS=pg1,pg2,pg3"
 	secret, key := "\ufeff"+harness.ASecret+"\r\n", `"`+savedKey+`"`
 	volumes := map[string]string{"pg1": harness.NewVolume(t), "pg2": harness.NewVolume(t), "pg3": harness.NewVolume(t)}

@@ -25,10 +25,10 @@ const alarmTime = 70 * time.Second
 // TestNoFalseAlarm watches idle clusters in which no gateway proves that clients reach a primary. None may take that for an outage.
 func TestNoFalseAlarm(t *testing.T) {
 	needs.Declare(t, needs.Long)
-	t.Run("no gateway, then the last release's", func(t *testing.T) {
+	t.Run("no gateway, then that of 0.4.0", func(t *testing.T) {
 		tc := harness.StartIdleCluster(t, harness.Options{})
 		expectNoAlarm(tc)
-		tc.RestartGatewayOn(harness.ReleasedImage(t, release.Last()))
+		tc.RestartGatewayOn(harness.ReleasedImage(t, release.V040))
 		expectNoAlarm(tc)
 		if linked := tc.StatusDoc().Gateways; len(linked) != 1 {
 			t.Errorf("the linked gateways are %+v", linked)

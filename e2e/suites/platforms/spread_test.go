@@ -33,11 +33,11 @@ func TestSpread(t *testing.T) {
 	p.leave(first, first)
 }
 
-// TestSpreadRelease begins with three nodes of the last release, of which the first is no longer the primary. Later the second machine
+// TestSpreadRelease begins with three nodes of 0.4.0, of which the first is no longer the primary. Later the second machine
 // replaces the first, while that runs.
 func TestSpreadRelease(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
-	released := harness.ReleasedImage(t, release.Last())
+	released := harness.ReleasedImage(t, release.V040)
 	p := startProject(t, released)
 	p.run(first, `docker run --rm -v "$PWD:/out" `+released+" init --from compose.yml >/dev/null; docker compose --progress quiet up -d")
 	p.await(first, "docker compose exec -T db pgquorum status --wait --timeout 30s")

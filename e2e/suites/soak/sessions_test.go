@@ -34,20 +34,20 @@ func TestSoakSessions(t *testing.T) {
 	tc.CheckNoGoroutineLeaks()
 }
 
-// TestSoakOldGateway is TestSoakSessions with the last release's gateway, as in the middle of an update.
+// TestSoakOldGateway is TestSoakSessions with the gateway of 0.4.0, as in the middle of an update.
 func TestSoakOldGateway(t *testing.T) {
 	needs.Declare(t, needs.Nightly)
 	opt := soakOptions(t)
 	opt.GatewayEnv = nil // it has no standing spares
-	soakSessions(harness.StartIdleCluster(t, opt), harness.ReleasedImage(t, release.Last()))
+	soakSessions(harness.StartIdleCluster(t, opt), harness.ReleasedImage(t, release.V040))
 }
 
-// TestSoakOldNode is TestSoakSessions with one node of the last release.
+// TestSoakOldNode is TestSoakSessions with one node of 0.4.0.
 func TestSoakOldNode(t *testing.T) {
 	needs.Declare(t, needs.Nightly)
-	last, opt := release.Last(), soakOptions(t)
-	opt.Image = harness.ReleasedImage(t, last)
-	tc := harness.StartReleasedCluster(t, last, opt, filepath.Join(t.TempDir(), "secrets"))
+	opt := soakOptions(t)
+	opt.Image = harness.ReleasedImage(t, release.V040)
+	tc := harness.StartReleasedCluster(t, release.V040, opt, filepath.Join(t.TempDir(), "secrets"))
 	updated := tc.Standbys(tc.PrimaryNode())
 	for _, node := range updated {
 		tc.Must(tc.WithImage(harness.Image()).Up(tc.Ctx, node))

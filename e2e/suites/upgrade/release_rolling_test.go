@@ -24,20 +24,20 @@ import (
 	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
-// TestReleaseRolling: a cluster of the last release gets a rolling update while clients write through a gateway. Gateways
-// of either version route to nodes of the other, and the build under test restores the release's backup.
-func TestReleaseRolling(t *testing.T) { updateFrom(t, release.Last(), rollNodes) }
+// TestReleaseRolling: a cluster of 0.4.0, the oldest release that runs beside this build, gets a rolling update while clients
+// write through a gateway. Gateways of either version route to nodes of the other, and this build restores the release's backup.
+func TestReleaseRolling(t *testing.T) { updateFrom(t, release.V040, rollNodes) }
 
-// TestOlderReleasesRolling updates each earlier release that has levels. One that cannot run beside this build is refused,
+// TestOtherReleasesRolling updates each other release that has levels. One that cannot run beside this build is refused,
 // and its volumes open after a full stop.
-func TestOlderReleasesRolling(t *testing.T) {
+func TestOtherReleasesRolling(t *testing.T) {
 	needs.Declare(t, needs.Long)
 	for _, r := range release.All() {
 		update := restartTogether
 		if r.Rolls() {
 			update = rollNodes
 		}
-		if r != release.Format1 && r != release.Last() {
+		if r != release.Format1 && r != release.V040 {
 			t.Run(r.Commit, func(t *testing.T) { updateFrom(t, r, update) })
 		}
 	}
